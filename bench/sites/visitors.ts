@@ -6,7 +6,7 @@ import type { Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { connect, createSecureContext } from 'node:tls'
 import { createRootCa, issueTlsCertificate } from '#mesh/identity/certificate-authority.ts'
-import { generateTlsKey } from '#mesh/identity/keys.ts'
+import { generateKeyPem, newKeyTypes } from '#mesh/identity/key-types.ts'
 import { dayMs } from '#test/support/acme/key-pairs.ts'
 import { getOver } from '#test/support/http.ts'
 import type { NamespaceSockets } from '#test/support/namespace-sockets.ts'
@@ -35,7 +35,7 @@ export class SiteVisitors {
 
   /** Issues a P-256 certificate that the visitors trust, with its issuer in the chain. */
   certify(host: string): SiteCertificate {
-    const KeyPem = generateTlsKey()
+    const KeyPem = generateKeyPem(newKeyTypes.site)
     const publicKey = createPublicKey(KeyPem).export({ type: 'spki', format: 'der' })
     const notAfterMs = Date.now() + 89 * dayMs
     const subject = { clusterId, commonName: host, hosts: [host], publicKey, notAfterMs }

@@ -4,9 +4,7 @@ import {
   createHash,
   createPrivateKey,
   createPublicKey,
-  generateKeyPairSync,
   randomBytes,
-  sign,
   X509Certificate,
   type KeyObject,
 } from 'node:crypto'
@@ -16,6 +14,13 @@ import { assert } from '../base/assert.ts'
 import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
 import { readCertificateParts } from './certificate-parts.ts'
 import * as der from './der.ts'
+import {
+  generateKeys,
+  newKeyTypes,
+  signatureAlgorithmOf,
+  signDer,
+  type GeneratedKeyType,
+} from './key-types.ts'
 import { certificatePem } from './pem.ts'
 
 const dayMs = 24 * 3600 * 1000
@@ -55,18 +60,19 @@ export interface LeafSubject {
   readonly clusterId: string
   readonly role: NodeRole
   readonly peerId: string
-  /** SubjectPublicKeyInfo of a P-256 key, DER. */
+  /** SubjectPublicKeyInfo of the node's TLS key, DER. */
   readonly publicKey: Uint8Array
 }
 
-/** Creates a cluster's root CA: a P-256 key and a self-signed certificate, valid for 20 years. */
+/** Creates a root CA: a key and a self-signed certificate, valid for 20 years. */
 export function createRootCa(
   clusterId: string,
   nowMs: number,
   commonName = 'meshd cluster authority',
+  keyType: GeneratedKeyType = newKeyTypes.clusterCa,
 ): SigningCa {
   assert(isId(clusterId), 'a cluster id is 25 base-36 characters')
-  const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const { privateKey, publicKey } = generateKeys(keyType)
   const spki = publicKey.export({ type: 'spki', format: 'der' })
   const caCertificatePem = signCertificate({
     signer: privateKey,
@@ -222,7 +228,7 @@ export interface SelfSignedContent {
   readonly extensions?: readonly der.Der[]
 }
 
-/** Creates a self-signed server certificate for DNS names, for a P-256 or RSA key. */
+/** Creates a self-signed server certificate for DNS names. */
 export function createSelfSigned(
   keyPem: string,
   { commonName, names, extensions = [] }: SelfSignedContent,
@@ -260,15 +266,10 @@ interface CertificateTemplate {
 
 function signCertificate(template: CertificateTemplate): string {
   const version3 = 2
-  const isRsa = template.signer.asymmetricKeyType === 'rsa'
-  const algorithm = isRsa
-    ? der.sequence(der.oid(der.oids.sha256WithRsa), der.nullValue())
-    : der.sequence(der.oid(der.oids.ecdsaWithSha256))
-
   const body = der.sequence(
     der.tagged(0, smallInteger(version3)),
     der.integer(generateSerial()),
-    algorithm,
+    signatureAlgorithmOf(template.signer),
     template.issuer,
     der.sequence(der.time(template.notBeforeMs), der.time(template.notAfterMs)),
     template.subject,
@@ -276,8 +277,7 @@ function signCertificate(template: CertificateTemplate): string {
     der.tagged(3, der.sequence(...template.extensions)),
   )
 
-  const signature = sign('sha256', der.toBytes(body), template.signer)
-  return certificatePem(der.toBytes(der.sequence(body, algorithm, der.bits(signature))))
+  return certificatePem(signDer(template.signer, body))
 }
 
 /**

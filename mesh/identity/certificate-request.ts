@@ -6,20 +6,28 @@ import { privateKeyFromProtobuf } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey } from '@libp2p/peer-id'
 import type { CertificateRequest } from '../wire/join-message.ts'
 import * as der from './der.ts'
+import {
+  acceptedKeyTypes,
+  hasKeyType,
+  isSignedBy,
+  keyTypeName,
+  signatureAlgorithmOf,
+  signWith,
+} from './key-types.ts'
 import { privatePeerKey, publicPeerKey, type NodeKeys } from './keys.ts'
 
 /** Creates a CSR that is signed with both of the node's keys. */
 export function createCertificateRequest(keys: NodeKeys): CertificateRequest {
   const peerId = peerIdFromPrivateKey(privateKeyFromProtobuf(keys.libp2pPrivateKey)).toString()
-  const tlsKey = createPublicKey(keys.tlsKeyPem)
-  const spki = tlsKey.export({ type: 'spki', format: 'der' })
+  const tlsKey = createPrivateKey(keys.tlsKeyPem)
+  const spki = createPublicKey(tlsKey).export({ type: 'spki', format: 'der' })
   const publicKey = base64(spki)
   const signed = signedContent(peerId, publicKey)
   return {
     peerId,
     publicKey,
-    tlsProof: base64(sign('sha256', signed, createPrivateKey(keys.tlsKeyPem))),
-    pkcs10Proof: base64(sign('sha256', der.toBytes(requestInfo(spki)), keys.tlsKeyPem)),
+    tlsProof: base64(signWith(tlsKey, signed)),
+    pkcs10Proof: base64(signWith(tlsKey, der.toBytes(requestInfo(spki)))),
     peerProof: base64(sign(null, signed, privatePeerKey(keys.libp2pPrivateKey))),
   }
 }
@@ -43,10 +51,10 @@ export function verifyCertificateRequest(
   const signed = signedContent(peerId, publicKey)
   try {
     const tlsKey = createPublicKey({ key: bytes(publicKey), type: 'spki', format: 'der' })
-    if (tlsKey.asymmetricKeyDetails?.namedCurve !== 'prime256v1') {
-      return { refused: 'the TLS key is not P-256' }
+    if (!hasKeyType(tlsKey, acceptedKeyTypes.node)) {
+      return { refused: `a node's TLS key cannot be ${keyTypeName(tlsKey)}` }
     }
-    if (!verify('sha256', signed, tlsKey, bytes(request.tlsProof))) {
+    if (!isSignedBy(tlsKey, signed, bytes(request.tlsProof))) {
       return { refused: 'the request is not signed by its TLS key' }
     }
 
@@ -65,7 +73,8 @@ export function verifyCertificateRequest(
 
 /** Assembles a PKCS#10 request (RFC 2986 §4) that holds nothing but a key and a fixed name. */
 export function pkcs10Pem(publicKey: Uint8Array, pkcs10Proof: string): string {
-  const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+  const key = createPublicKey({ key: Buffer.from(publicKey), type: 'spki', format: 'der' })
+  const algorithm = signatureAlgorithmOf(key)
   const request = der.sequence(requestInfo(publicKey), algorithm, der.bits(bytes(pkcs10Proof)))
   const lines = base64(der.toBytes(request)).replace(/.{1,64}/g, '$&\n')
   return `-----BEGIN CERTIFICATE REQUEST-----\n${lines}-----END CERTIFICATE REQUEST-----\n`

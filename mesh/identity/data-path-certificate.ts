@@ -3,9 +3,10 @@
 // The node signs it with that key, in the manner of a proxy certificate (RFC 3820). The node's leaf is
 // not a CA, so `verifyPeer` and OpenSSL reject the result, and only `verifyDataPathPeer` accepts it.
 // No CA takes part, so it needs no manager, and works with an external CA and during a rotation.
-import { generateKeyPairSync, X509Certificate } from 'node:crypto'
+import { X509Certificate } from 'node:crypto'
 import { orNull } from '../base/mesh-error.ts'
 import { issueTlsCertificate } from './certificate-authority.ts'
+import { generateKeys, newKeyTypes } from './key-types.ts'
 import { splitCertificates } from './pem.ts'
 import { verifyPeer, type PeerIdentity, type PeerRefused, type PeerTrust } from './verify-peer.ts'
 
@@ -28,7 +29,7 @@ export function delegateDataPath(
   nowMs: number,
 ): KeyPair {
   const leaf = new X509Certificate(node.certificatePem)
-  const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const { privateKey, publicKey } = generateKeys(newKeyTypes.node)
   const certificate = issueTlsCertificate(
     { caCertificatePem: node.certificatePem, caKeyPem: node.tlsKeyPem },
     {

@@ -9,10 +9,8 @@ export type Der = forge.asn1.Asn1
 
 const { Class, Type } = asn1
 
-/** Object identifiers of the algorithms, name attributes and extensions in our certificates. */
+/** Object identifiers of the name attributes and extensions in our certificates. */
 export const oids = {
-  ecdsaWithSha256: '1.2.840.10045.4.3.2',
-  sha256WithRsa: '1.2.840.113549.1.1.11',
   extensionRequest: '1.2.840.113549.1.9.14',
   commonName: '2.5.4.3',
   organization: '2.5.4.10',

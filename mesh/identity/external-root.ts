@@ -2,6 +2,7 @@ import { createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import { orNull } from '../base/mesh-error.ts'
 import type { SigningCa } from './certificate-authority.ts'
 import { readCertificateParts, type CertificateParts } from './certificate-parts.ts'
+import { acceptedKeyTypes, hasKeyType } from './key-types.ts'
 import { readChain, splitCertificates } from './pem.ts'
 import { isIssuedBy } from './verify-peer.ts'
 
@@ -26,7 +27,6 @@ const maxTextLength = 64 * 1024
  */
 const minRemainingMs = 24 * 3600 * 1000
 const minRsaBits = 2048
-const curves = ['prime256v1', 'secp384r1', 'secp521r1']
 const signatureAlgorithms: Readonly<Record<string, string>> = {
   '1.2.840.10045.4.3.2': 'ECDSA with SHA-256',
   '1.2.840.10045.4.3.3': 'ECDSA with SHA-384',
@@ -109,10 +109,9 @@ function checkCaCertificate(certificate: X509Certificate, nowMs: number): string
   return checkKeyType(certificate.publicKey)
 }
 
-function checkKeyType({ asymmetricKeyType, asymmetricKeyDetails }: KeyObject): string | null {
-  const { namedCurve = '', modulusLength = 0 } = asymmetricKeyDetails ?? {}
-  if (asymmetricKeyType === 'ec' && curves.includes(namedCurve)) return null
-  if (asymmetricKeyType === 'rsa' && modulusLength >= minRsaBits) return null
+function checkKeyType(key: KeyObject): string | null {
+  const isLongEnough = (key.asymmetricKeyDetails?.modulusLength ?? minRsaBits) >= minRsaBits
+  if (hasKeyType(key, acceptedKeyTypes.clusterCa) && isLongEnough) return null
   return `has an unsupported key; use RSA (at least ${minRsaBits} bits) or EC (P-256, P-384, P-521)`
 }
 

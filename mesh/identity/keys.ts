@@ -1,38 +1,29 @@
 // A node's private keys, and the unlock key that protects them on an autolocked manager.
 
-import {
-  createPrivateKey,
-  createPublicKey,
-  generateKeyPairSync,
-  randomBytes,
-  type KeyObject,
-} from 'node:crypto'
+import { createPrivateKey, createPublicKey, randomBytes, type KeyObject } from 'node:crypto'
 import { generateKeyPair, privateKeyFromProtobuf, privateKeyToProtobuf } from '@libp2p/crypto/keys'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
 import { assert } from '../base/assert.ts'
+import { generateKeyPem, newKeyTypes, type GeneratedKeyType } from './key-types.ts'
 
 /** A node's two private keys: one for its libp2p peer id and signed records, and one for TLS. */
 export interface NodeKeys {
   readonly peerId: string
   /** The Ed25519 private key behind the peer id, in libp2p's protobuf form. */
   readonly libp2pPrivateKey: Uint8Array
-  /** The P-256 private key for TLS, as PKCS#8 PEM. */
+  /** The private key for TLS, as PKCS#8 PEM. */
   readonly tlsKeyPem: string
 }
 
-export async function generateNodeKeys(): Promise<NodeKeys> {
+export async function generateNodeKeys(
+  tlsKeyType: GeneratedKeyType = newKeyTypes.node,
+): Promise<NodeKeys> {
   const libp2pKey = await generateKeyPair('Ed25519')
   return {
     peerId: peerIdFromPrivateKey(libp2pKey).toString(),
     libp2pPrivateKey: privateKeyToProtobuf(libp2pKey),
-    tlsKeyPem: generateTlsKey(),
+    tlsKeyPem: generateKeyPem(tlsKeyType),
   }
-}
-
-/** Generates a P-256 private key as PKCS#8 PEM. */
-export function generateTlsKey(): string {
-  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
-  return privateKey.export({ type: 'pkcs8', format: 'pem' })
 }
 
 /** The length of an Ed25519 signature. */

@@ -10,6 +10,7 @@ import {
   earliestExpiryMs,
   issueTlsCertificate,
 } from '#mesh/identity/certificate-authority.ts'
+import { newKeyTypes } from '#mesh/identity/key-types.ts'
 import { deleteChange, getBody, nameClaim, toJson } from '#model/catalog-object.ts'
 import {
   roleFlagsOf,
@@ -247,7 +248,12 @@ function usableCa(catalog: CatalogReader, clusterId: string, nowMs: number): Use
   const isInUse = ca !== undefined && catalog.list('user').length > 0
   if (isInUse && earliestExpiryMs([ca.CertificatePem]) > nowMs) return ca
 
-  const { caCertificatePem, caKeyPem } = createRootCa(clusterId, nowMs, 'meshd user authority')
+  const { caCertificatePem, caKeyPem } = createRootCa(
+    clusterId,
+    nowMs,
+    'meshd user authority',
+    newKeyTypes.user,
+  )
   return { CertificatePem: caCertificatePem, KeyPem: caKeyPem, Hosts: ca?.Hosts ?? [] }
 }
 

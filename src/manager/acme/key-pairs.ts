@@ -4,7 +4,6 @@ import {
   createPrivateKey,
   createPublicKey,
   randomBytes,
-  sign,
   X509Certificate,
 } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
@@ -12,7 +11,7 @@ import { assert } from '#mesh/base/assert.ts'
 import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
 import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
 import * as der from '#mesh/identity/der.ts'
-import { generateTlsKey } from '#mesh/identity/keys.ts'
+import { generateKeyPem, newKeyTypes, signDer } from '#mesh/identity/key-types.ts'
 import { readChain } from '#mesh/identity/pem.ts'
 import type { CertifiedKey } from '#model/certificates/certificate.ts'
 import type { KeyGenerator } from '#model/certificates/edge-keys.ts'
@@ -118,10 +117,10 @@ export function renewalIdOf(chainPem: string): string | null {
 
 /** Generates ECDSA P-256 keys, ticket keys and the self-signed certificate. */
 export const keyGenerator: KeyGenerator = {
-  privateKey: generateTlsKey,
+  privateKey: () => generateKeyPem(newKeyTypes.site),
   ticketKey: () => randomBytes(ticketKeyBytes).toString('base64'),
   defaultCertificate(nowMs) {
-    const keyPem = generateTlsKey()
+    const keyPem = generateKeyPem(newKeyTypes.site)
     const subject = { commonName: 'meshd default certificate', names: ['meshd.invalid'] }
     const pair = readKeyPair(createSelfSigned(keyPem, subject, nowMs, defaultLifetimeMs), keyPem)
     assert(!('refused' in pair), 'a generated certificate can be served')
@@ -143,7 +142,7 @@ export function createAlpnCertificate(
 }
 
 /**
- * Creates a PKCS#10 request (RFC 2986 §4) for one DNS name and a P-256 key, as DER. Its subject is
+ * Creates a PKCS#10 request (RFC 2986 §4) for one DNS name, as DER. Its subject is
  * empty, because a common name cannot hold more than 64 characters.
  */
 export function createCsr(name: string, keyPem: string): Uint8Array {
@@ -152,7 +151,5 @@ export function createCsr(name: string, keyPem: string): Uint8Array {
   const extensions = der.set(der.sequence(der.dnsNamesExtension([name])))
   const attributes = der.tagged(0, der.sequence(der.oid(der.oids.extensionRequest), extensions))
   const info = der.sequence(version1, der.sequence(), spki, attributes)
-  const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
-  const signature = der.bits(sign('sha256', der.toBytes(info), keyPem))
-  return der.toBytes(der.sequence(info, algorithm, signature))
+  return signDer(createPrivateKey(keyPem), info)
 }

@@ -153,12 +153,12 @@ test('a CSR is valid only with signatures by both keys that it names', async () 
   assertRefused(verifyCertificateRequest({ ...request, publicKey: 'AAAA' }), /cannot be read/)
 })
 
-test('rejects a CSR whose TLS key is not P-256', async () => {
+test('rejects a CSR whose TLS key has a type that no node uses', async () => {
   const keys = await generateNodeKeys()
-  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-384' })
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-521' })
   const tlsKeyPem = privateKey.export({ type: 'pkcs8', format: 'pem' })
   const request = createCertificateRequest({ ...keys, tlsKeyPem })
-  assertRefused(verifyCertificateRequest(request), /not P-256/)
+  assertRefused(verifyCertificateRequest(request), /cannot be P-521/)
 })
 
 test('an identity round-trips through its file format, and a damaged file is rejected', async () => {

@@ -1,5 +1,5 @@
 import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
-import { generateTlsKey } from '#mesh/identity/keys.ts'
+import { generateKeyPem, newKeyTypes } from '#mesh/identity/key-types.ts'
 
 export const dayMs = 24 * 3600 * 1000
 
@@ -8,6 +8,6 @@ export function selfSigned(
   names: readonly string[],
   fromMs = Date.now(),
 ): { cert: string; key: string } {
-  const key = generateTlsKey()
+  const key = generateKeyPem(newKeyTypes.site)
   return { key, cert: createSelfSigned(key, { commonName: 'Test CA', names }, fromMs, 90 * dayMs) }
 }

@@ -1,12 +1,13 @@
 // An ACME server that behaves like Pebble 2.10 where that differs from Debian's: certificates have an
 // empty subject, finalize has no Location, challenges come in any order, and one kind has no token.
-import { createPrivateKey, randomBytes, sign } from 'node:crypto'
+import { createPrivateKey, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import * as der from '#mesh/identity/der.ts'
+import { signatureAlgorithmOf, signDer } from '#mesh/identity/key-types.ts'
 import { certificatePem } from '#mesh/identity/pem.ts'
 import { dayMs, selfSigned } from './key-pairs.ts'
 
@@ -153,7 +154,7 @@ export class StubCa implements AsyncDisposable {
   #issue(name: string, csr: string): string {
     const [request] = der.fromBytes(Buffer.from(csr, 'base64url')).value as der.Der[]
     const publicKey = (request?.value as der.Der[] | undefined)?.[2] as der.Der
-    const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+    const signer = createPrivateKey(this.#tls.key)
     const names = der.toBytes(der.sequence(der.taggedBytes(2, Buffer.from(name))))
     const altNames = der.sequence(
       der.oid(der.oids.subjectAltName),
@@ -165,14 +166,13 @@ export class StubCa implements AsyncDisposable {
     const body = der.sequence(
       der.tagged(0, der.integer(Uint8Array.of(2))),
       der.integer(Uint8Array.of(0, 0x80, this.orders.length)),
-      algorithm,
+      signatureAlgorithmOf(signer),
       der.sequence(der.set(der.sequence(der.oid(der.oids.commonName), der.utf8('Stub CA')))),
       der.sequence(der.time(this.#nowMs()), der.time(this.#nowMs() + 90 * dayMs)),
       der.sequence(),
       publicKey,
       der.tagged(3, der.sequence(altNames, issuer)),
     )
-    const signature = sign('sha256', der.toBytes(body), createPrivateKey(this.#tls.key))
-    return certificatePem(der.toBytes(der.sequence(body, algorithm, der.bits(signature))))
+    return certificatePem(signDer(signer, body))
   }
 }

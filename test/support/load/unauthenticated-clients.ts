@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { nodeId } from '#mesh/base/ids.ts'
 import { createRootCa, issueCertificate } from '#mesh/identity/certificate-authority.ts'
-import { generateTlsKey } from '#mesh/identity/keys.ts'
+import { generateKeyPem, newKeyTypes } from '#mesh/identity/key-types.ts'
 import { negotiateSecurity as agreeWithin } from '#mesh/transport/libp2p/identity-probe.ts'
 
 /** The PEM certificate and key that a client presents. Both are absent for an anonymous client. */
@@ -36,7 +36,7 @@ export function forge(member: X509Certificate): { foreign: Credentials; selfSign
   const [, peerId = ''] = /URI:meshd:peer:(\w+)/.exec(names) ?? []
   const nowMs = Date.now()
   const ca = createRootCa(clusterId, nowMs)
-  const key = generateTlsKey()
+  const key = generateKeyPem(newKeyTypes.site)
   const publicKey = createPublicKey(key).export({ type: 'spki', format: 'der' })
   const subject = { node: nodeId(node), clusterId, role: 'manager', peerId, publicKey } as const
   return {

@@ -10,6 +10,7 @@ import type { TestContext } from 'node:test'
 import { connect, type ConnectionOptions, type TLSSocket } from 'node:tls'
 import type { JsonObject } from '#mesh/base/json.ts'
 import * as der from '#mesh/identity/der.ts'
+import { signatureAlgorithmOf } from '#mesh/identity/key-types.ts'
 import { certificatePem } from '#mesh/identity/pem.ts'
 import type { AccessLogFormat } from '#model/edge/route-model.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -46,7 +47,7 @@ function issue(
   }: { issuer?: Issued; days?: number; extensions?: der.Der[] },
 ): Issued {
   const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
-  const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+  const algorithm = signatureAlgorithmOf(privateKey)
   const name = der.sequence(
     ...subject.split('/').map((part) => {
       const [key, value] = part.split('=') as [keyof typeof attributeIds, string]

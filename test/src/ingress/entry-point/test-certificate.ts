@@ -1,5 +1,6 @@
 import { generateKeyPairSync, randomBytes, sign } from 'node:crypto'
 import * as der from '#mesh/identity/der.ts'
+import { signatureAlgorithmOf } from '#mesh/identity/key-types.ts'
 import { certificatePem } from '#mesh/identity/pem.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 
@@ -10,7 +11,7 @@ const dnsName = 2
 /** Returns a self-signed P-256 certificate for `names`, with the common name `label`. */
 export function testCertificate(label: string, ...names: string[]): EdgeCertificate {
   const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
-  const algorithm = der.sequence(der.oid(der.oids.ecdsaWithSha256))
+  const algorithm = signatureAlgorithmOf(privateKey)
   const subject = der.sequence(der.set(der.sequence(der.oid(der.oids.commonName), der.utf8(label))))
   const alternatives = der.sequence(
     ...names.map((name) => der.taggedBytes(dnsName, Buffer.from(name))),
