@@ -105,6 +105,10 @@ async function admit(
   if (skew !== null) return { ...refuse(skew), isClockSkew: true }
   const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
+  // libp2p tells connections apart by peer id, so a second node with a member's could get its messages.
+  if (deps.policy.members(deps.catalog()).some(({ peerId }) => peerId === keys.peerId)) {
+    return refuse('another node has this peer id')
+  }
 
   const loopback = checkLoopback(request, deps)
   if (loopback !== null) return refuse(loopback)

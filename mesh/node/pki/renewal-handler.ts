@@ -5,6 +5,7 @@ import type { CatalogReader } from '../../catalog/types.ts'
 import { issuedAtMs } from '../../identity/certificate-authority.ts'
 import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
 import { signNodeCertificate, type CaClientIdentity } from '../../identity/external-ca.ts'
+import { keyDigest } from '../../identity/pem.ts'
 import type { RaftId } from '../../raft/types.ts'
 import type { RenewalReply, RenewalRequest } from '../../wire/renewal-message.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
@@ -45,7 +46,8 @@ export async function handleLocalRenewal(
 
 /**
  * The manager's side of a renewal. It issues a certificate for the node's current role in the
- * catalog, but only if the CSR proves the peer id that the node joined with.
+ * catalog, but only if the CSR proves both keys that the node joined with. The peer key alone
+ * must not be enough, because it is the weaker of the two.
  */
 export async function handleRenewal(
   request: RenewalRequest,
@@ -77,7 +79,10 @@ async function issueFromCatalog(
   const { node } = request
   const member = policy.members(catalog).find((each) => each.node === node)
   if (member === undefined) return { kind: 'removed' }
-  if (member.peerId !== keys.peerId) return refuse('the keys do not belong to that node')
+  const hasJoinedKeys =
+    member.peerId === keys.peerId && member.keyDigest === keyDigest(keys.publicKey)
+  if (!hasJoinedKeys) return refuse('the keys do not belong to that node')
+
   const { role, raftId = raftIdOf(node) } = member
   // Raft needs the votes of a demoted id until it has removed that id. The node would delete its
   // log, both as a worker and with the id of a later promotion.
