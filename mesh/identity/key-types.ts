@@ -39,6 +39,9 @@ export const acceptedKeyTypes = {
   user: ['P-256'],
 } as const satisfies Record<string, readonly KeyType[]>
 
+/** The TLS signature algorithms between members, in OpenSSL's names: one for each type of a node's key. */
+export const memberSignatureAlgorithms = 'mldsa65:ecdsa_secp384r1_sha384:ecdsa_secp256r1_sha256'
+
 interface SignatureScheme {
   /** The hash to give to `node:crypto`. Null for ML-DSA, which signs the message itself. */
   readonly hash: string | null

@@ -8,15 +8,21 @@ import {
   type TlsOptions,
   type TLSSocket,
 } from 'node:tls'
+import { memberSignatureAlgorithms } from './key-types.ts'
 import type { NodeIdentity } from './node-identity.ts'
 import { verifyPeer, type PeerIdentity, type PeerRefused, type PeerTrust } from './verify-peer.ts'
 
 /**
- * The TLS 1.3 cipher suites between members: those of RFC 8446 §9.1, fastest first. OpenSSL's
- * default prefers AES-256.
+ * The algorithms between members. All are named, because otherwise OpenSSL's defaults and the
+ * machine's `openssl.cnf` decide.
  */
-export const memberCipherSuites =
-  'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256'
+export const memberAlgorithms = {
+  /** The cipher suites of RFC 8446 §9.1, fastest first. OpenSSL's default prefers AES-256. */
+  ciphers: 'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256',
+  /** The only key exchange. Both ends are meshd, so they need no classical one to fall back on. */
+  ecdhCurve: 'X25519MLKEM768',
+  sigalgs: memberSignatureAlgorithms,
+} as const
 
 /**
  * Returns the TLS options that client and server share. Both must call `authenticatePeer` before
@@ -27,7 +33,7 @@ const memberOptions = (identity: NodeIdentity): SecureContextOptions => ({
   key: identity.tlsKeyPem,
   ca: [...identity.caCertificatesPem],
   minVersion: 'TLSv1.3',
-  ciphers: memberCipherSuites,
+  ...memberAlgorithms,
   secureOptions: constants.SSL_OP_NO_TICKET,
 })
 
@@ -43,13 +49,11 @@ export function memberContext(identity: NodeIdentity): SecureContext {
   return context
 }
 
-type ChainParts = Pick<NodeIdentity, 'certificatePem' | 'caCertificatesPem'>
-
 /**
  * Returns the leaf, its chain and the roots. A joining node needs the root to check its token's
  * digest.
  */
-export const certificateChain = (identity: ChainParts): string =>
+const certificateChain = (identity: NodeIdentity): string =>
   [identity.certificatePem, ...identity.caCertificatesPem].join('')
 
 /** What differs between the cluster's TLS ports. */

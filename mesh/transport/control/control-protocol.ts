@@ -5,7 +5,7 @@ import type * as z from 'zod'
 import { afterRunning, type Clock } from '../../base/clock.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter, isRefused } from '../../wire/frames.ts'
-import { handshakeErrorReason } from '../../identity/tls-options.ts'
+import { handshakeErrorReason, memberAlgorithms } from '../../identity/tls-options.ts'
 import { connectTcp, connectThrough, type DetourTicket, type SocketFactory } from '../detours.ts'
 
 /** The ALPN id of the join protocol, which needs no client certificate. */
@@ -96,6 +96,7 @@ export function dialControl(options: ControlDialOptions): Promise<TLSSocket> {
       socket: tcp,
       ALPNProtocols: [...alpn],
       minVersion: 'TLSv1.3',
+      ...memberAlgorithms,
       rejectUnauthorized: false,
     })
 

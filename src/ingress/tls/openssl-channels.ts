@@ -5,7 +5,7 @@ import { afterRunning, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
-import { certificateChain, memberCipherSuites, trustOf } from '#mesh/identity/tls-options.ts'
+import { memberAlgorithms, trustOf } from '#mesh/identity/tls-options.ts'
 import type { PeerIdentity, PeerRefused } from '#mesh/identity/verify-peer.ts'
 import type {
   Address,
@@ -72,10 +72,11 @@ export class OpenSslChannels implements SecureChannels {
     this.#context?.free()
     this.#identity = identity
     this.#context = new TlsContext({
-      certificatesPem: certificateChain(identity),
+      // Without the roots, which the peer has. An ML-DSA root would add 5.6 kB to each direction.
+      certificatesPem: identity.certificatePem,
       keyPem: identity.tlsKeyPem,
       protocols: channelProtocols,
-      cipherSuites: memberCipherSuites,
+      algorithms: memberAlgorithms,
     })
   }
 
@@ -241,8 +242,8 @@ const recordOverheadBytes = 128
  * CPU cache when it is copied there.
  */
 const maxChunkBytes = slabBytes - headroom - recordOverheadBytes
-/** The usual size of one flight of the handshake. */
-const handshakeBytes = 4096
+/** The usual size of the largest flight of a handshake, with two ML-DSA certificates. */
+const handshakeBytes = 18 * 1024
 
 interface ChannelObserver {
   onConnected(): void

@@ -3,6 +3,8 @@ import { getOpenSsl, type OpenSsl } from './openssl-calls.ts'
 
 const SSL_CTRL_MODE = 33
 const SSL_CTRL_CHAIN_CERT = 89
+const SSL_CTRL_SET_GROUPS_LIST = 92
+const SSL_CTRL_SET_SIGALGS_LIST = 98
 const SSL_CTRL_SET_MIN_PROTO_VERSION = 123
 const TLS1_3_VERSION = 0x304n
 const SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER = 2n
@@ -23,8 +25,12 @@ export interface TlsOptions {
   readonly keyPem: string
   /** The ALPN protocols that a server accepts. A client offers the first, by default. */
   readonly protocols: readonly string[]
-  /** The TLS 1.3 cipher suites in order of preference, separated by colons. Default: OpenSSL's. */
-  readonly cipherSuites?: string
+  /** The allowed algorithms, as in `node:tls`: by preference, and separated by colons. */
+  readonly algorithms: {
+    readonly ciphers: string
+    readonly ecdhCurve: string
+    readonly sigalgs: string
+  }
 }
 
 /** Owns an `SSL_CTX`. */
@@ -93,14 +99,16 @@ export class SslContext {
  */
 export class TlsContext extends SslContext {
   /** @throws Error if the key cannot be parsed or does not match the certificate. */
-  constructor({ certificatesPem, keyPem, protocols, cipherSuites }: TlsOptions) {
+  constructor({ certificatesPem, keyPem, protocols, algorithms }: TlsOptions) {
     super()
     const { calls, pointer: context } = this
     const offered = protocolList(protocols.slice(0, 1)).subarray(1)
     const accepted = protocolList(protocols)
     calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_3_VERSION, 0n)
     calls.SSL_CTX_ctrl(context, SSL_CTRL_MODE, SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER, 0n)
-    if (cipherSuites !== undefined) calls.SSL_CTX_set_ciphersuites(context, cipherSuites)
+    calls.SSL_CTX_set_ciphersuites(context, algorithms.ciphers)
+    this.#setList(SSL_CTRL_SET_GROUPS_LIST, algorithms.ecdhCurve)
+    this.#setList(SSL_CTRL_SET_SIGALGS_LIST, algorithms.sigalgs)
     calls.SSL_CTX_set_num_tickets(context, 0n)
     calls.SSL_CTX_set_verify(context, SSL_VERIFY_PEER, 0n)
     calls.SSL_CTX_set_cert_verify_callback(context, calls.acceptAnyCertificate, 0n)
@@ -111,6 +119,12 @@ export class TlsContext extends SslContext {
       calls.address(accepted, 0, accepted.length),
     )
     this.useKeyPair(certificatesPem, keyPem)
+  }
+
+  #setList(command: number, names: string): void {
+    const result = this.calls.SSL_CTX_ctrl(this.pointer, command, 0n, Buffer.from(`${names}\0`))
+    // OpenSSL keeps its defaults after a failure.
+    assert(Number(result) === 1, 'OpenSSL knows the algorithms between members')
   }
 }
 

@@ -3,6 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import { test } from 'node:test'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
+import { memberAlgorithms } from '#mesh/identity/tls-options.ts'
 import { TlsContext } from '#platform/kernel/tls/tls-context.ts'
 import { TlsSession } from '#platform/kernel/tls/tls-session.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
@@ -12,6 +13,7 @@ const cluster = new TestCluster()
 
 const contextOf = (identity: NodeIdentity, protocol = 'mesh-test/1'): TlsContext =>
   new TlsContext({
+    algorithms: memberAlgorithms,
     certificatesPem: [identity.certificatePem, ...identity.caCertificatesPem].join(''),
     keyPem: identity.tlsKeyPem,
     protocols: [protocol],
