@@ -1,5 +1,6 @@
 import { createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import { orNull } from '../base/mesh-error.ts'
+import { maxCertificateBytes } from '../wire/join-message.ts'
 import type { SigningCa } from './certificate-authority.ts'
 import { readCertificateParts, type CertificateParts } from './certificate-parts.ts'
 import { acceptedKeyTypes, hasKeyType } from './key-types.ts'
@@ -34,6 +35,7 @@ const signatureAlgorithms: Readonly<Record<string, string>> = {
   '1.2.840.113549.1.1.11': 'RSA with SHA-256',
   '1.2.840.113549.1.1.12': 'RSA with SHA-384',
   '1.2.840.113549.1.1.13': 'RSA with SHA-512',
+  '2.16.840.1.101.3.4.3.18': 'ML-DSA-65',
 }
 
 /**
@@ -93,6 +95,8 @@ function readSignerAndRoot(text: string): Chain | ExternalRootError {
 /** Returns why the certificate cannot act as a CA, as a phrase to follow its name, or null. */
 function checkCaCertificate(certificate: X509Certificate, nowMs: number): string | null {
   if (!certificate.subject) return 'has no name'
+  if (certificate.raw.length > maxCertificateBytes)
+    return `is larger than ${maxCertificateBytes} bytes`
   if (!certificate.ca || tryReadParts(certificate) === null) {
     return 'is not a certificate authority (basicConstraints CA:TRUE, keyUsage keyCertSign)'
   }
@@ -112,7 +116,7 @@ function checkCaCertificate(certificate: X509Certificate, nowMs: number): string
 function checkKeyType(key: KeyObject): string | null {
   const isLongEnough = (key.asymmetricKeyDetails?.modulusLength ?? minRsaBits) >= minRsaBits
   if (hasKeyType(key, acceptedKeyTypes.clusterCa) && isLongEnough) return null
-  return `has an unsupported key; use RSA (at least ${minRsaBits} bits) or EC (P-256, P-384, P-521)`
+  return `has an unsupported key; use RSA (at least ${minRsaBits} bits), EC (P-256, P-384, P-521) or ML-DSA-65`
 }
 
 /** Returns why `root` is not self-signed or cannot be the issuer of `signer`, or null. */

@@ -33,7 +33,7 @@ export const newKeyTypes = {
 
 /** The types that a key from outside may have, by its purpose. */
 export const acceptedKeyTypes = {
-  clusterCa: ['RSA', 'P-256', 'P-384', 'P-521'],
+  clusterCa: ['RSA', 'P-256', 'P-384', 'P-521', 'ML-DSA-65'],
   node: ['P-256', 'P-384', 'ML-DSA-65'],
 
   user: ['P-256'],

@@ -1,6 +1,7 @@
 import { X509Certificate } from 'node:crypto'
 import { isId, nodeId, type NodeId, type NodeRole } from '../base/ids.ts'
 import { orNull } from '../base/mesh-error.ts'
+import { maxCertificateBytes, maxChainLength } from '../wire/join-message.ts'
 import { issuedAtMs } from './certificate-authority.ts'
 import { keyDigest } from './pem.ts'
 
@@ -33,12 +34,6 @@ export interface PeerRefused {
   readonly refused: string
 }
 
-const maxCertificateBytes = 8192
-/**
- * Most certificates of a peer's chain that are searched for a path to a root. Enough for an
- * intermediate, some cross certificates and the roots. The rest is ignored.
- */
-const maxChainLength = 8
 const peerIdPattern = /^[A-Za-z0-9]{40,70}$/
 
 /**

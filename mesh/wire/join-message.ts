@@ -14,6 +14,17 @@ export const maxJoinRequestBytes = 64 * 1024
 export const maxJoinReplyBytes = 1024 * 1024
 /** Most managers that a joining node dials to check its path to them. It dials them all at once. */
 export const maxManagersProbed = 9
+/**
+ * Largest certificate that a node accepts, as DER. With ML-DSA-65, one of ours has 5.8 kB. A chain
+ * of nine must stay below the 100 kB that OpenSSL allows.
+ */
+export const maxCertificateBytes = 8192
+/** Length in base64 that no key or signature exceeds, because a certificate holds one of each. */
+export const maxKeyTextLength = Math.ceil(maxCertificateBytes / 3) * 4
+/** PEM adds two marker lines, and a line break after every 64 characters. */
+const maxPemLength = maxKeyTextLength + 512
+/** Most certificates from a leaf to a root, with an intermediate and the cross certificates. */
+export const maxChainLength = 8
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 
@@ -35,11 +46,11 @@ const jsonObject = z.custom<JsonObject>(
 export const certificateRequest = z.object({
   peerId: z.string().regex(/^12D3Koo[A-Za-z0-9]{40,60}$/, 'must be an Ed25519 peer id'),
   /** SubjectPublicKeyInfo of the TLS key, DER. */
-  publicKey: base64(400),
-  tlsProof: base64(200),
+  publicKey: base64(maxKeyTextLength),
+  tlsProof: base64(maxKeyTextLength),
   peerProof: base64(200),
   /** The TLS key's signature of a PKCS#10 request, for an external CA. */
-  pkcs10Proof: base64(200),
+  pkcs10Proof: base64(maxKeyTextLength),
 })
 
 /**
@@ -80,9 +91,12 @@ export const joinRequest = z.object({
 export type JoinRequest = Readonly<z.infer<typeof joinRequest>>
 
 /** One certificate in PEM. */
-export const pem = z.string().min(1).max(8192)
+export const pem = z.string().min(1).max(maxPemLength)
 /** A certificate and a few intermediates, in PEM. */
-export const chainText = z.string().min(1).max(40_000)
+export const chainText = z
+  .string()
+  .min(1)
+  .max(maxChainLength * maxPemLength)
 
 /** The schema of `JoinReply`. */
 export const joinReply = z.discriminatedUnion('kind', [

@@ -1,14 +1,14 @@
 /** The messages with which a node renews its certificate and reports on a CA rotation. */
 import * as z from 'zod'
-import { certificateRequest, chainText, pem } from './join-message.ts'
+import { certificateRequest, chainText, maxKeyTextLength, pem } from './join-message.ts'
 import { nodeIdText } from './member-address.ts'
 import type { Json } from '../base/json.ts'
 import type { RotationMark } from '../catalog/policy.ts'
 
-/** Largest renewal request. Small, because the connection need not be authenticated. */
-export const maxRenewalRequestBytes = 4096
+/** Largest renewal request. Enough for a key and two signatures, and no more, because the connection need not be authenticated. */
+export const maxRenewalRequestBytes = 3 * maxKeyTextLength + 1024
 /** Largest renewal reply. Enough for a certificate chain and the trusted roots. */
-export const maxRenewalReplyBytes = 128 * 1024
+export const maxRenewalReplyBytes = 256 * 1024
 
 /** The schema of `RenewalRequest`. */
 export const renewalRequest = z.object({
@@ -51,7 +51,11 @@ export type RenewalReply = Readonly<z.infer<typeof renewalReply>>
 /** A successful renewal. */
 export type RenewalIssued = Extract<RenewalReply, { kind: 'issued' }>
 
-const rotationMarkSchema: z.ZodType<RotationMark> = z.object({
+/** The key of the gossiped record in which a node publishes its `RotationMark`. */
+export const rotationMarkKey = 'node/authority'
+
+/** The schema of `RotationMark`. */
+export const rotationMarkSchema: z.ZodType<RotationMark> = z.object({
   id: z.string().max(64),
   step: z.enum(['trust', 'issue']),
 })

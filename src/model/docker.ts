@@ -587,6 +587,14 @@ export interface TlsInfo {
   readonly CertIssuerPublicKey: string
 }
 
+/** A node's `TlsInfo` as digests, because two ML-DSA roots would not fit into a gossiped record. */
+export interface TlsDigests {
+  /** The digest of each trusted root, as in a join token. */
+  readonly TrustRoots: readonly string[]
+  /** SHA-256 of the issuer's public key (SPKI) in hex. Empty if the node lacks that certificate. */
+  readonly CertIssuer: string
+}
+
 /** What a node reports about its machine and its engine. */
 export interface NodeDescription {
   readonly Hostname: string
@@ -601,7 +609,10 @@ export interface NodeDescription {
     readonly Plugins?: readonly { readonly Type: string; readonly Name: string }[]
     readonly Labels?: Readonly<Record<string, string>>
   }
+  /** Only a node of 1.1 reports it. For the others, the API derives it from `TLSDigests`. */
   readonly TLSInfo?: TlsInfo
+  /** Extension, which the API omits. */
+  readonly TLSDigests?: TlsDigests
   /** Extension: the runtime that runs the node's tasks. */
   readonly Runtime: 'docker' | 'process'
   /** Extension: the `host:port` on which the node serves the API and joins. */

@@ -6,7 +6,13 @@ import type { Json } from '#mesh/base/json.ts'
 import { printable } from '#mesh/base/mesh-error.ts'
 import { aliasObstacles, maxAliases, type AliasRecord } from '#model/edge/aliases/alias.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
-import { taskStates, type HostModePort, type NodeDescription, type TlsInfo } from '#model/docker.ts'
+import {
+  taskStates,
+  type HostModePort,
+  type NodeDescription,
+  type TlsDigests,
+  type TlsInfo,
+} from '#model/docker.ts'
 import {
   maxAccessItems,
   maxContainerAliases,
@@ -44,6 +50,7 @@ const maxPeers = 1024
 const maxSubnets = 256
 const maxNames = 256
 const maxListeners = 16
+const maxTrustRoots = 4
 
 const text = z.string().max(maxTextLength)
 /**
@@ -224,12 +231,16 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   surveys: z.array(text).max(maxNames).exactOptional(),
 })
 
-const maxTrustRootLength = 32_768
-
+// The size of a record bounds these texts. A limit of their own would fit only some types of keys.
 const tlsInfo: z.ZodType<TlsInfo> = z.object({
-  TrustRoot: z.string().max(maxTrustRootLength),
-  CertIssuerSubject: text,
-  CertIssuerPublicKey: text,
+  TrustRoot: z.string(),
+  CertIssuerSubject: z.string(),
+  CertIssuerPublicKey: z.string(),
+})
+
+const tlsDigests: z.ZodType<TlsDigests> = z.object({
+  TrustRoots: z.array(idText).max(maxTrustRoots),
+  CertIssuer: text,
 })
 
 const genericResource = z.object({
@@ -254,6 +265,7 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
       .exactOptional(),
   }),
   TLSInfo: tlsInfo.exactOptional(),
+  TLSDigests: tlsDigests.exactOptional(),
   Runtime: z.enum(['docker', 'process']),
   ApiAddress: hostPort.exactOptional(),
   MeshVersion: text.exactOptional(),

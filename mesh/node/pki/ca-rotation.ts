@@ -6,14 +6,13 @@ import type { DiscoveryRecord } from '../../discovery/types.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
 import { isIssuedWith } from '../../identity/node-identity.ts'
 import type { Member } from '../../membership/types.ts'
-import { parseRotationMark } from '../../wire/renewal-message.ts'
+import { parseRotationMark, rotationMarkKey } from '../../wire/renewal-message.ts'
 import type { DiscoveryDriver } from '../gossip/discovery-driver.ts'
 import type { MembershipDriver } from '../gossip/membership-driver.ts'
 import type { MeshNodeDeps } from '../mesh-node-options.ts'
 import type { RoleManager } from '../role-manager.ts'
 
 const checkMs = 500
-const recordKey = 'node/authority'
 
 export interface CaRotationDriverDeps extends Pick<MeshNodeDeps, 'policy' | 'clock' | 'log'> {
   readonly roles: RoleManager
@@ -98,7 +97,7 @@ export class CaRotationDriver {
     const text = JSON.stringify(mark)
     if (text === this.#publishedMark) return
     this.#publishedMark = text
-    discovery.publish(recordKey, mark)
+    discovery.publish(rotationMarkKey, mark)
   }
 
   /**
@@ -127,7 +126,7 @@ export class CaRotationDriver {
 
   #onRecords(records: readonly DiscoveryRecord[]): void {
     for (const { node, key, value } of records) {
-      if (key !== recordKey) continue
+      if (key !== rotationMarkKey) continue
       const mark = parseRotationMark(value)
       if (mark === null) this.#marks.delete(node)
       else this.#marks.set(node, mark)

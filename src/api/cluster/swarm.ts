@@ -4,17 +4,17 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { caDigest, formatJoinToken } from '#mesh/identity/join-token.ts'
 import { generateUnlockKey } from '#mesh/identity/keys.ts'
-import { issuerOf } from '#mesh/identity/node-identity.ts'
 import { addressPoolsOf } from '#manager/allocator/subnets.ts'
 import { updateChange } from '#model/catalog-object.ts'
 import { withUnlockKey } from '#model/cluster/cluster.ts'
 import { beginKeyChange } from '#model/cluster/keyring.ts'
 import { withNewSpec } from '#model/cluster/spec-version.ts'
 import { swarmIdLabel } from '#model/cluster/swarm-import.ts'
-import type { Cluster, TlsInfo } from '#model/docker.ts'
+import type { Cluster } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiCluster } from '#model/responses/objects.ts'
 import { updateFromVersion, type ApiContext, type ApiHandler } from '../server/api-context.ts'
+import { renderTlsInfo } from '../server/tls-info.ts'
 import { conflict, notFound } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
@@ -49,21 +49,6 @@ export function renderCluster(stored: Stored<Cluster>, deps: ApiDeps): ApiCluste
     DefaultAddrPool: Pools,
     SubnetSize,
     DataPathPort: stored.body.DataPathPort ?? deps.dataPathPort,
-  }
-}
-
-/**
- * Renders the cluster's trust root and certificate issuer as Docker's `TLSInfo`. During a CA
- * rotation the issuer is already the new CA, while the trust root is still the old one.
- */
-function renderTlsInfo({ CaCertificatePem, CaIntermediatePem, CaRotation }: Cluster): TlsInfo {
-  const current = CaIntermediatePem ?? CaCertificatePem
-  const next = CaRotation?.CaIntermediatePem ?? CaRotation?.CaCertificatePem
-  const { subject, publicKey } = issuerOf(next ?? current)
-  return {
-    TrustRoot: CaCertificatePem,
-    CertIssuerSubject: Buffer.from(subject).toString('base64'),
-    CertIssuerPublicKey: Buffer.from(publicKey).toString('base64'),
   }
 }
 

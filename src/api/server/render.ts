@@ -28,6 +28,7 @@ import { describePathsTo, detourWarning, handoverNote } from '#model/diagnosis/p
 import { dataPathWarning } from '#manager/orchestrator/node-health.ts'
 import { statusFrom, reportedError, type TaskError } from '#manager/orchestrator/task-status.ts'
 import type { Stored } from './lookup.ts'
+import { withTlsInfo } from './tls-info.ts'
 
 /** Renders the fields that every Swarm object has: its id, version and timestamps. */
 export function renderMeta(stored: Stored<unknown>): ApiObject {
@@ -47,10 +48,11 @@ export function renderNode(
 ): ApiNode {
   const { body } = stored
   const { ManagerStatus: _stored, SpecVersion: _internal, ...rest } = body
+  const Description = withTlsInfo(body.Description, view.catalog)
   const record = view.observed.nodes.get(nodeId(stored.id))
   return {
     ...renderMeta(stored),
-    ...inSwarmForm('node', rest),
+    ...inSwarmForm('node', { ...rest, Description }),
     Status: withMoves(nodeStatus(stored, view), describeMovesFrom(view, stored.id)),
     Mesh: {
       ...body.Mesh,

@@ -3,7 +3,7 @@ import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { AliasRecord } from '#model/edge/aliases/alias.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
-import type { NodeDescription, TlsInfo } from '#model/docker.ts'
+import type { NodeDescription, TlsDigests } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import {
   maxGenericResources,
@@ -87,8 +87,11 @@ export class NodeStatusReporter {
   }
 
   /** Sets the trust root, the issuer and the validity of the node's current certificate. */
-  setCertificate(TLSInfo: TlsInfo, certificate: NonNullable<NodeRecord['certificate']>): void {
-    this.#update({ description: { ...this.#record.description, TLSInfo }, certificate })
+  setCertificate(
+    TLSDigests: TlsDigests,
+    certificate: NonNullable<NodeRecord['certificate']>,
+  ): void {
+    this.#update({ description: { ...this.#record.description, TLSDigests }, certificate })
   }
 
   setEdgeAliases(edgeAliases: readonly AliasRecord[]): void {

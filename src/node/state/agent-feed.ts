@@ -3,11 +3,12 @@
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
-import { validityOf } from '#mesh/identity/pem.ts'
+import { caDigest } from '#mesh/identity/join-token.ts'
+import { keyDigest, validityOf } from '#mesh/identity/pem.ts'
 import { issuerOfNode, type NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { Agent } from '../agent/agent.ts'
-import type { TlsInfo } from '#model/docker.ts'
+import type { TlsDigests } from '#model/docker.ts'
 import { tasksByNode } from '#model/task.ts'
 import { coalesce, type ClusterStore } from './cluster-store.ts'
 
@@ -66,22 +67,15 @@ export function feedCertificate(
   node: Pick<MeshNode, 'identity' | 'onIdentity'>,
 ): void {
   const feed = (identity: NodeIdentity): void =>
-    agent.status.setCertificate(tlsInfoOf(identity), validityOf(identity.certificatePem))
+    agent.status.setCertificate(tlsDigestsOf(identity), validityOf(identity.certificatePem))
   feed(node.identity)
   node.onIdentity(feed)
 }
 
-/**
- * Returns the `TLSInfo` of Docker's node description: the trust root and the certificate's issuer.
- */
-function tlsInfoOf(identity: NodeIdentity): TlsInfo {
+function tlsDigestsOf(identity: NodeIdentity): TlsDigests {
   const issuer = issuerOfNode(identity)
   return {
-    TrustRoot: identity.caCertificatesPem.join(''),
-    CertIssuerSubject: base64(issuer?.subject),
-    CertIssuerPublicKey: base64(issuer?.publicKey),
+    TrustRoots: identity.caCertificatesPem.map(caDigest),
+    CertIssuer: issuer === null ? '' : keyDigest(issuer.publicKey),
   }
 }
-
-const base64 = (bytes: Uint8Array | undefined): string =>
-  bytes === undefined ? '' : Buffer.from(bytes).toString('base64')
