@@ -87,9 +87,19 @@ export interface RotationContext {
 export interface JoiningNode extends MemberAddress {
   readonly raftId: number
   readonly keyDigest: string
+  /** The type of the node's TLS key, such as `ML-DSA-65`. */
+  readonly keyType: string
   readonly availability: 'active' | 'pause' | 'drain'
   /** The `NodeDescription` of `src/model`, which the mesh does not interpret. */
   readonly description: JsonObject
+}
+
+/** What the keys of a join need from the software on the nodes. */
+export interface JoinKeys {
+  /** The type of the joining node's TLS key. */
+  readonly keyType: string
+  /** Whether a key of the cluster's CA is too large for a node of meshd 1.1. */
+  readonly hasLargeCaKey: boolean
 }
 
 /** The identity and addresses of a member, as recorded in the catalog. */
@@ -152,7 +162,12 @@ export interface MeshPolicy {
   /** Returns the first transaction of a new cluster. */
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
   /** Returns why a node with this description may not join, or null. */
-  explainRefusal?(catalog: CatalogReader, role: NodeRole, description: JsonObject): string | null
+  explainRefusal?(
+    catalog: CatalogReader,
+    role: NodeRole,
+    description: JsonObject,
+    keys: JoinKeys,
+  ): string | null
   /** Returns the changes that add a node. `catalog` may hold settings that were prepared for it. */
   admit(node: JoiningNode, atMs: number, catalog?: CatalogReader): readonly Change[]
   /** Returns the changes that make `survivor` the only manager, under a new Raft id. */

@@ -8,11 +8,12 @@ import type { CertificateRequest } from '../wire/join-message.ts'
 import * as der from './der.ts'
 import {
   acceptedKeyTypes,
-  hasKeyType,
   isSignedBy,
   keyTypeName,
+  keyTypeOf,
   signatureAlgorithmOf,
   signWith,
+  type KeyType,
 } from './key-types.ts'
 import { privatePeerKey, publicPeerKey, type NodeKeys } from './keys.ts'
 
@@ -37,6 +38,7 @@ export interface VerifiedKeys {
   readonly peerId: string
   /** SubjectPublicKeyInfo of the TLS key, DER. */
   readonly publicKey: Uint8Array
+  readonly keyType: KeyType
   /** The signature for `pkcs10Pem`. The external CA verifies it. */
   readonly pkcs10Proof: string
 }
@@ -51,7 +53,8 @@ export function verifyCertificateRequest(
   const signed = signedContent(peerId, publicKey)
   try {
     const tlsKey = createPublicKey({ key: bytes(publicKey), type: 'spki', format: 'der' })
-    if (!hasKeyType(tlsKey, acceptedKeyTypes.node)) {
+    const keyType = acceptedKeyTypes.node.find((type) => type === keyTypeOf(tlsKey))
+    if (keyType === undefined) {
       return { refused: `a node's TLS key cannot be ${keyTypeName(tlsKey)}` }
     }
     if (!isSignedBy(tlsKey, signed, bytes(request.tlsProof))) {
@@ -65,7 +68,7 @@ export function verifyCertificateRequest(
     }
 
     const spki = tlsKey.export({ type: 'spki', format: 'der' })
-    return { peerId, publicKey: Uint8Array.from(spki), pkcs10Proof: request.pkcs10Proof }
+    return { peerId, publicKey: Uint8Array.from(spki), keyType, pkcs10Proof: request.pkcs10Proof }
   } catch {
     return { refused: 'the request cannot be read' }
   }

@@ -4,9 +4,10 @@
 // not a CA, so `verifyPeer` and OpenSSL reject the result, and only `verifyDataPathPeer` accepts it.
 // No CA takes part, so it needs no manager, and works with an external CA and during a rotation.
 import { X509Certificate } from 'node:crypto'
+import { assert } from '../base/assert.ts'
 import { orNull } from '../base/mesh-error.ts'
 import { issueTlsCertificate } from './certificate-authority.ts'
-import { generateKeys, newKeyTypes } from './key-types.ts'
+import { acceptedKeyTypes, generateKeys, keyTypeOf } from './key-types.ts'
 import { splitCertificates } from './pem.ts'
 import { verifyPeer, type PeerIdentity, type PeerRefused, type PeerTrust } from './verify-peer.ts'
 
@@ -23,13 +24,18 @@ interface KeyPair {
 const commonNameFor = (leaf: X509Certificate): string =>
   `data path ${leaf.fingerprint256.replaceAll(':', '').slice(0, 48)}`
 
-/** Creates a new key for the data path of a node, with a certificate that precedes the node's chain. */
+/**
+ * Creates a new key for the data path of a node, with a certificate that precedes the node's chain.
+ * The key has the type of the node's own key, which signs it, so a stronger type would add nothing.
+ */
 export function delegateDataPath(
   node: KeyPair & { readonly clusterId: string },
   nowMs: number,
 ): KeyPair {
   const leaf = new X509Certificate(node.certificatePem)
-  const { privateKey, publicKey } = generateKeys(newKeyTypes.node)
+  const keyType = acceptedKeyTypes.node.find((type) => type === keyTypeOf(leaf.publicKey))
+  assert(keyType !== undefined, 'a manager has checked the type of the key')
+  const { privateKey, publicKey } = generateKeys(keyType)
   const certificate = issueTlsCertificate(
     { caCertificatePem: node.certificatePem, caKeyPem: node.tlsKeyPem },
     {

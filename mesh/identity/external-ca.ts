@@ -20,6 +20,7 @@ import {
   type VerifiedKeys,
 } from './certificate-request.ts'
 import * as der from './der.ts'
+import { nodeKeyTypeUnder, type NodeKeyType } from './key-types.ts'
 import { generateNodeKeys } from './keys.ts'
 import { keyDigest } from './pem.ts'
 import { isIssuedBy, verifyPeer } from './verify-peer.ts'
@@ -76,9 +77,15 @@ export async function signNodeCertificate(
 /**
  * Tests the external CA by requesting a certificate for a made-up node and cluster. Returns why
  * that fails, or null.
+ *
+ * @param keyType - The type of that node's key. The default is that of a new node under this CA.
  */
-export async function checkCaServers(ca: ServedCa, deps: SigningDeps): Promise<string | null> {
-  const keys = verifyCertificateRequest(createCertificateRequest(await generateNodeKeys()))
+export async function checkCaServers(
+  ca: ServedCa,
+  deps: SigningDeps,
+  keyType: NodeKeyType = nodeKeyTypeUnder(ca.trustedPem),
+): Promise<string | null> {
+  const keys = verifyCertificateRequest(createCertificateRequest(await generateNodeKeys(keyType)))
   assert('peerId' in keys, 'a freshly created CSR is valid')
   const id = '0'.repeat(25)
   const subject = { ...keys, node: nodeId(id), clusterId: id, role: 'worker' } as const

@@ -5,6 +5,7 @@ import {
   generateKeyPairSync,
   sign,
   verify,
+  X509Certificate,
   type KeyObject,
   type KeyPairKeyObjectResult,
 } from 'node:crypto'
@@ -20,9 +21,11 @@ export type GeneratedKeyType = 'P-256' | 'P-384' | 'ML-DSA-65'
 /** The type of a new key, by its purpose. */
 export const newKeyTypes = {
   /** The root CA of the nodes. */
-  clusterCa: 'P-256',
-  /** A node's TLS key, and the key of its data path. */
-  node: 'P-256',
+  clusterCa: 'ML-DSA-65',
+  /** A node's TLS key under a root of the type above. */
+  node: 'ML-DSA-65',
+  /** A node's TLS key under any other root. That CA may be a server that cannot sign ML-DSA keys. */
+  nodeUnderOtherRoot: 'P-384',
 
   /** A site's certificate, the default certificate and that of an ACME challenge. */
   site: 'P-256',
@@ -86,6 +89,29 @@ export function keyTypeOf(key: KeyObject): KeyType | null {
 /** Whether the key has one of these types. */
 export const hasKeyType = (key: KeyObject, types: readonly KeyType[]): boolean =>
   types.some((type) => type === keyTypeOf(key))
+
+/** Returns the type of the key in a certificate, or null as `keyTypeOf` does. */
+export const certifiedKeyType = (certificatePem: string): KeyType | null =>
+  keyTypeOf(new X509Certificate(certificatePem).publicKey)
+
+/** The type of a new node's TLS key. */
+export type NodeKeyType = (typeof newKeyTypes)['node' | 'nodeUnderOtherRoot']
+
+/** Returns the type of a new node's TLS key under these roots. There are two during a CA rotation. */
+export const nodeKeyTypeUnder = (rootsPem: readonly string[]): NodeKeyType =>
+  rootsPem.every((pem) => certifiedKeyType(pem) === newKeyTypes.clusterCa)
+    ? newKeyTypes.node
+    : newKeyTypes.nodeUnderOtherRoot
+
+/** Largest key of a CA with which a node of meshd 1.1 works, as DER. Its record has no room for more. */
+const maxCaKeyBytesOfRelease11 = 768
+
+/** Whether the key of one of these CAs is too large for a node of meshd 1.1, as every ML-DSA key is. */
+export const hasLargeKey = (certificatesPem: readonly string[]): boolean =>
+  certificatesPem.some((pem) => {
+    const spki = new X509Certificate(pem).publicKey.export({ type: 'spki', format: 'der' })
+    return spki.length > maxCaKeyBytesOfRelease11
+  })
 
 /** Generates a key pair. Take the type from `newKeyTypes`. */
 export const generateKeys = (type: GeneratedKeyType): KeyPairKeyObjectResult =>

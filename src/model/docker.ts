@@ -653,6 +653,8 @@ export interface Node {
     readonly RaftId: number
     /** SHA-256 of the TLS public key (SPKI) in hex. Certificate renewals do not change it. */
     readonly KeyDigest: string
+    /** The type of that key. Absent if the node joined through a manager of 1.1: see `keyTypeOfNode`. */
+    readonly KeyType?: string
     readonly GossipAddress: string
     readonly ControlAddress: string
     readonly DataPathAddress: string

@@ -2,11 +2,12 @@ import { parseHostPort } from '../../base/host-port.ts'
 import { generateId, nodeId, type NodeRole } from '../../base/ids.ts'
 import { isLoopbackIp } from '../../base/ip-address.ts'
 import { MeshError } from '../../base/mesh-error.ts'
-import type { ClusterSecrets, JoiningNode } from '../../catalog/policy.ts'
+import type { ClusterCa, ClusterSecrets, JoiningNode } from '../../catalog/policy.ts'
 import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
-import { verifyCertificateRequest } from '../../identity/certificate-request.ts'
+import { verifyCertificateRequest, type VerifiedKeys } from '../../identity/certificate-request.ts'
 import { signNodeCertificate, type CaClientIdentity } from '../../identity/external-ca.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
+import { hasLargeKey, newKeyTypes, nodeKeyTypeUnder } from '../../identity/key-types.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { toMemberMeta } from '../../membership/types.ts'
 import { probePort, type PortAddress } from '../../transport/control/reachability.ts'
@@ -99,16 +100,16 @@ async function admit(
   if (role === null) {
     return { ...refuse('the token is not valid (wrong, or rotated since)'), isWrongToken: true }
   }
-  const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description) ?? null
-  if (refusal !== null) return refuse(refusal)
   const skew = checkClockSkew(request, deps)
   if (skew !== null) return { ...refuse(skew), isClockSkew: true }
   const keys = verifyCertificateRequest(request.certificateRequest)
   if ('refused' in keys) return refuse(keys.refused)
-  // libp2p tells connections apart by peer id, so a second node with a member's could get its messages.
-  if (deps.policy.members(deps.catalog()).some(({ peerId }) => peerId === keys.peerId)) {
-    return refuse('another node has this peer id')
-  }
+  const keyRefusal = checkKeys(keys, ca, deps)
+  if (keyRefusal !== null) return keyRefusal
+  const hasLargeCaKey = hasLargeKey([...ca.trustedPem, ca.signerPem])
+  const joinKeys = { keyType: keys.keyType, hasLargeCaKey }
+  const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description, joinKeys)
+  if (refusal) return refuse(refusal)
 
   const loopback = checkLoopback(request, deps)
   if (loopback !== null) return refuse(loopback)
@@ -140,6 +141,7 @@ async function admit(
     role,
     peerId: keys.peerId,
     keyDigest: keyDigest(keys.publicKey),
+    keyType: keys.keyType,
     raftId: raftIdOf(node),
     availability: request.availability,
     description: request.description,
@@ -170,6 +172,19 @@ async function admit(
     yourAddress: remoteHost,
     ...(warning !== null && { warning }),
   }
+}
+
+function checkKeys(keys: VerifiedKeys, ca: ClusterCa, deps: AdmitDeps): JoinRefused | null {
+  // libp2p tells connections apart by peer id, so a second node with a member's could get its messages.
+  if (deps.policy.members(deps.catalog()).some(({ peerId }) => peerId === keys.peerId)) {
+    return refuse('another node has this peer id')
+  }
+
+  // The node has chosen its key by the roots in the handshake, and a rotation may have begun since.
+  if (keys.keyType === newKeyTypes.node && nodeKeyTypeUnder(ca.trustedPem) !== keys.keyType) {
+    return { ...refuse(`the cluster's CA no longer takes ${keys.keyType} keys`), isTemporary: true }
+  }
+  return null
 }
 
 function checkClockSkew({ nowMs }: JoinRequest, { clock, selfName }: AdmitDeps): string | null {

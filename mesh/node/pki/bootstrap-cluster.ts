@@ -10,6 +10,7 @@ import {
 } from '../../identity/certificate-request.ts'
 import { signNodeCertificate } from '../../identity/external-ca.ts'
 import { generateJoinSecret } from '../../identity/join-token.ts'
+import { nodeKeyTypeUnder } from '../../identity/key-types.ts'
 import { generateNodeKeys, generateUnlockKey } from '../../identity/keys.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { raftIdOf } from '../consensus/raft-incarnation.ts'
@@ -40,8 +41,8 @@ export async function bootstrapCluster(
   const nowMs = deps.clock.nowMs()
   const clusterId = generateId(deps.random)
   const node = nodeId(generateId(deps.random))
-  const keys = await generateNodeKeys()
   const ca = root ?? generateRoot(clusterId, nowMs)
+  const keys = await generateNodeKeys(nodeKeyTypeUnder([ca.rootPem]))
   const chainPem = ca.signerPem === ca.rootPem ? [] : [ca.signerPem]
   const issuer = { ...ca, chainPem, trustedPem: [ca.rootPem] }
 
@@ -71,6 +72,7 @@ export async function bootstrapCluster(
     role: 'manager',
     peerId: keys.peerId,
     keyDigest: keyDigest(verified.publicKey),
+    keyType: verified.keyType,
     raftId: raftIdOf(node),
   }
 

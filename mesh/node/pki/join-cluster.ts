@@ -4,6 +4,7 @@ import type { Log } from '../../base/log.ts'
 import { MeshError } from '../../base/mesh-error.ts'
 import type { MemberAddress } from '../../catalog/policy.ts'
 import { createCertificateRequest } from '../../identity/certificate-request.ts'
+import { newKeyTypes } from '../../identity/key-types.ts'
 import { generateNodeKeys } from '../../identity/keys.ts'
 import { requestJoin } from '../../transport/control/join-client.ts'
 import { probeTcpConnect } from '../../transport/control/reachability.ts'
@@ -30,7 +31,11 @@ export async function joinCluster(
   registration: JoinRegistration,
   deps: Pick<MeshNodeDeps, 'clock' | 'log' | 'detours'>,
 ): Promise<NodeState> {
-  const keys = await generateNodeKeys()
+  // The type depends on the cluster's roots, which only the handshake shows.
+  const keysByType = {
+    [newKeyTypes.node]: await generateNodeKeys(newKeyTypes.node),
+    [newKeyTypes.nodeUnderOtherRoot]: await generateNodeKeys(newKeyTypes.nodeUnderOtherRoot),
+  }
   const joined = await requestJoin({
     ...target,
     // A slow manager admits the node even if it has stopped waiting.
@@ -38,11 +43,11 @@ export async function joinCluster(
     clock: deps.clock,
     createSmallSegmentSocket: deps.detours?.createSmallSegmentSocket,
     checkManagers,
-    request: {
-      certificateRequest: createCertificateRequest(keys),
+    request: (keyType) => ({
+      certificateRequest: createCertificateRequest(keysByType[keyType]),
       ...registration,
       ...(target.adoptsDataPathPort === true && { adoptsDataPathPort: true }),
-    },
+    }),
   })
 
   if (joined.clockWarning !== undefined) {
@@ -57,7 +62,14 @@ export async function joinCluster(
   }
   await warnOfUnreachableManagers(members, deps.log)
   return {
-    identity: { ...keys, nodeId, clusterId, role, certificatePem, caCertificatesPem },
+    identity: {
+      ...keysByType[joined.keyType],
+      nodeId,
+      clusterId,
+      role,
+      certificatePem,
+      caCertificatesPem,
+    },
     knownPeers: { gossipKeys, members },
   }
 }

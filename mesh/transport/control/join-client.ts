@@ -4,9 +4,10 @@ import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../../base/clock.ts'
 import { isFault, MeshError, type Fault } from '../../base/mesh-error.ts'
 import { caDigest, parseJoinToken, type JoinToken } from '../../identity/join-token.ts'
+import { nodeKeyTypeUnder, type NodeKeyType } from '../../identity/key-types.ts'
 import { readChain } from '../../identity/pem.ts'
 import { peerCertificates } from '../../identity/tls-options.ts'
-import { claimedClusterId, verifyPeer } from '../../identity/verify-peer.ts'
+import { claimedClusterId, isIssuedBy, verifyPeer } from '../../identity/verify-peer.ts'
 import {
   joinReply,
   maxJoinReplyBytes,
@@ -37,7 +38,8 @@ export interface JoinOptions {
   readonly token: string
   readonly host: string
   readonly port: number
-  readonly request: Omit<JoinRequest, 'version' | 'secret' | 'nowMs'>
+  /** Returns the request, with a TLS key of the type that the cluster's roots call for. */
+  readonly request: (keyType: NodeKeyType) => Omit<JoinRequest, 'version' | 'secret' | 'nowMs'>
   /**
    * Time limit for connecting, and by default for the reply, which includes the manager's Raft
    * write.
@@ -68,6 +70,8 @@ export interface JoinOptions {
 /** A successful join. */
 export interface JoinResult {
   readonly accepted: JoinAccepted
+  /** The type of the key that the certificate is for. */
+  readonly keyType: NodeKeyType
   /** The handshake has succeeded only with small segments. */
   readonly hasSmallSegments?: true
   /** How far the server's clock is ahead of the local one. Present only beyond 5 s either way. */
@@ -109,9 +113,10 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
 
   try {
     const nowMs = clock.nowMs()
-    const clusterId = checkServer(socket, token, nowMs)
+    const { clusterId, rootsPem } = checkServer(socket, token, nowMs)
+    const keyType = nodeKeyTypeUnder(rootsPem)
     const request: JoinRequest = {
-      ...options.request,
+      ...options.request(keyType),
       ...(checkManagers && { probesManagers: true }),
       version: 2,
       secret: token.secret,
@@ -133,11 +138,11 @@ export async function requestJoin(options: JoinOptions): Promise<JoinResult> {
     }
     if (reply.kind === 'refused') throw toJoinError(reply)
 
-    checkReply(reply, token, clusterId, options)
+    checkReply(reply, request, { token, clusterId, nowMs: clock.nowMs() })
     const differenceMs = Math.round(reply.nowMs - clock.nowMs())
     return Math.abs(differenceMs) > maxClockDifferenceMs
-      ? { accepted: reply, clockWarning: { differenceMs } }
-      : { accepted: reply }
+      ? { accepted: reply, keyType, clockWarning: { differenceMs } }
+      : { accepted: reply, keyType }
   } finally {
     socket.destroy()
   }
@@ -151,8 +156,12 @@ function rethrowAs(fault: Fault): (error: unknown) => never {
   }
 }
 
-/** Verifies the server against the root that the token pins, and returns its cluster id. */
-function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string {
+/** Verifies the server against the root that the token pins, and returns its cluster id and its roots. */
+function checkServer(
+  socket: TLSSocket,
+  token: JoinToken,
+  nowMs: number,
+): { readonly clusterId: string; readonly rootsPem: readonly string[] } {
   const [leaf, ...chain] = peerCertificates(socket)
   const clusterId = leaf === undefined ? null : claimedClusterId(leaf)
   if (socket.alpnProtocol !== joinAlpn || clusterId === null || chain.length === 0) {
@@ -168,7 +177,11 @@ function checkServer(socket: TLSSocket, token: JoinToken, nowMs: number): string
   }
 
   const server = verifyPeer(leaf?.raw, { caCertificatesPem: [root], clusterId, nowMs }, chain)
-  if (!('refused' in server)) return clusterId
+  if (!('refused' in server)) {
+    const otherRoots = chain.filter((each) => isIssuedBy(each, each)).map(String)
+    return { clusterId, rootsPem: [root, ...otherRoots] }
+  }
+
   const reason = server.refused
   if (isWithinValidity(leaf, nowMs)) {
     throw new MeshError({ code: 'join/server-not-trusted', reason })
@@ -185,11 +198,9 @@ const isWithinValidity = (certificate: X509Certificate | undefined, nowMs: numbe
 /** Checks that the reply holds a certificate of this cluster for this node's peer id and role. */
 function checkReply(
   reply: JoinAccepted,
-  token: JoinToken,
-  clusterId: string,
-  options: JoinOptions,
+  { certificateRequest: { peerId } }: JoinRequest,
+  { token, clusterId, nowMs }: { token: JoinToken; clusterId: string; nowMs: number },
 ): void {
-  const { peerId } = options.request.certificateRequest
   const [leaf, ...chain] = readChain(reply.certificatePem) ?? []
   const roots = reply.caCertificatesPem.map(readChain)
   if (leaf === undefined || !roots.every((each) => each?.length === 1)) {
@@ -197,7 +208,7 @@ function checkReply(
   }
   const pinned = reply.caCertificatesPem.find((pem) => caDigest(pem) === token.caDigest)
   if (pinned === undefined) throw badReply('the reply lacks the root CA that the token pins')
-  const trust = { caCertificatesPem: [pinned], clusterId, nowMs: options.clock.nowMs() }
+  const trust = { caCertificatesPem: [pinned], clusterId, nowMs }
   const self = verifyPeer(leaf.raw, trust, chain)
   if ('refused' in self) throw badReply(self.refused)
   if (self.nodeId !== reply.nodeId || self.peerId !== peerId || self.role !== reply.role) {
@@ -205,11 +216,22 @@ function checkReply(
   }
 }
 
+/** How a manager of meshd 1.1 refuses the key of a newer node. Its reply has no field for that. */
+const keyRefusalOfRelease11 = 'the TLS key is not P-256'
+
 /** Converts a manager's refusal to the fault of the join. */
 export function toJoinError(refusal: JoinRefused): MeshError {
   const { reason, isWrongToken, isClockSkew, isTemporary, dataPathPort } = refusal
   if (dataPathPort !== undefined) {
     return new MeshError({ code: 'join/data-path-port', port: dataPathPort })
+  }
+  if (reason === keyRefusalOfRelease11) {
+    return new MeshError({
+      code: 'join/refused',
+      reason:
+        "the manager runs meshd 1.1, which does not accept this node's type of key; upgrade every manager first",
+      hint: 'join again after that upgrade',
+    })
   }
   if (isClockSkew === true) return clocksDiffer(reason)
   if (isWrongToken === true) return new MeshError({ code: 'join/refused', reason, isWrongToken })

@@ -12,6 +12,7 @@ import {
   type ExternalRoot,
   type ExternalRootError,
 } from '#mesh/identity/external-root.ts'
+import { hasLargeKey, newKeyTypes, nodeKeyTypeUnder } from '#mesh/identity/key-types.ts'
 import { readChain } from '#mesh/identity/pem.ts'
 import { toJson } from '#model/catalog-object.ts'
 import {
@@ -23,11 +24,14 @@ import {
   type NextRoot,
 } from '#model/cluster/ca-rotation.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
+import { keyTypesRelease, nodesWithKeyType } from '#model/cluster/node-versions.ts'
 import type { Cluster } from '#model/docker.ts'
+import { listOf } from '#model/formats/words.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
+import { requireVersion } from '../server/version-guards.ts'
 import type { SubmittedSwarmSpec } from './swarm-spec.ts'
 
 type SubmittedCaConfig = NonNullable<SubmittedSwarmSpec['CAConfig']>
@@ -84,7 +88,7 @@ export async function initialCa(
  * its later phases. Servers are contacted only if something changes, so writing back a spec that
  * was read succeeds while they are down.
  *
- * @throws ApiError 409 if a rotation is in progress, or 400 if the supplied CA is invalid, or if
+ * @throws ApiError 409 if a rotation is in progress, or if a node cannot work with the CA. 400 if the supplied CA is invalid, or if
  *   the cluster would be left without a way to sign certificates.
  */
 export async function updateCa(
@@ -131,6 +135,11 @@ async function rotate(
   const nowMs = deps.clock.nowMs()
   const next = prepareNextRoot(supplied, view.catalog, { id: generateId(deps.random), nowMs })
   if ('refused' in next) throw badRequest(`invalid CA: ${next.refused}`)
+  if (hasLargeKey([next.rootPem, next.signerPem])) {
+    const feature = `a CA with a key as large as ${supplied ? 'this one' : newKeyTypes.clusterCa}`
+    requireVersion(view.catalog, feature, { version: keyTypesRelease })
+  }
+
   const ExternalCAs = toSettings(config, supplied ? next.rootPem : cluster.CaCertificatePem)
   const ForceRotate = config.ForceRotate ?? caConfigOf(cluster.Spec).ForceRotate ?? 0
   const Spec = withCaConfig(cluster.Spec, { ExternalCAs, ForceRotate })
@@ -142,7 +151,7 @@ async function rotate(
 async function checkServers(
   spec: JsonObject,
   { rootPem, signerPem, keyPem }: Pick<NextRoot, 'rootPem' | 'signerPem' | 'keyPem'>,
-  { deps }: CaUpdateContext,
+  { view, deps }: CaUpdateContext,
 ): Promise<string[]> {
   const servers = caServersOf(spec, [signerPem, rootPem])
   if (servers.length === 0) {
@@ -159,13 +168,26 @@ async function checkServers(
     )
   }
 
-  const problem = await checkCaServers(
-    { servers, signerPem, trustedPem: [rootPem] },
-    { clock: deps.clock, identity: deps.node.identity },
-  )
-  if (problem === null) return []
-  if (keyPem !== '') return [`joins and renewals will fail: ${problem}`]
-  throw badRequest('there must be at least one valid, reachable external CA', problem)
+  const ca = { servers, signerPem, trustedPem: [rootPem] }
+  const signingDeps = { clock: deps.clock, identity: deps.node.identity }
+  const problem = await checkCaServers(ca, signingDeps)
+  if (problem !== null && keyPem === '') {
+    throw badRequest('there must be at least one valid, reachable external CA', problem)
+  }
+
+  // Nodes keep their keys, so the servers must also sign those that were made under an earlier root.
+  const keyType = newKeyTypes.node
+  const nodes =
+    nodeKeyTypeUnder([rootPem]) === keyType ? [] : nodesWithKeyType(view.catalog, keyType)
+  const keyProblem = nodes.length > 0 ? await checkCaServers(ca, signingDeps, keyType) : null
+  if (keyProblem !== null) {
+    throw conflict(
+      `the external CA must sign the ${keyType} keys of ${listOf(nodes)}`,
+      keyProblem,
+      `first rotate to a CA with an EC or RSA key, with --ca-cert and --ca-key; then let those nodes leave and join again, which gives them ${newKeyTypes.nodeUnderOtherRoot} keys`,
+    )
+  }
+  return problem === null ? [] : [`joins and renewals will fail: ${problem}`]
 }
 
 /**

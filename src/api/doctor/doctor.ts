@@ -8,6 +8,7 @@ import { sleep } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
+import { certifiedKeyType } from '#mesh/identity/key-types.ts'
 import { listRestrictedServices } from '#model/calls/enforcement.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
@@ -378,6 +379,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     hasQuorum: await quorum,
     appliedIndex,
     caNotAfterMs: earliestExpiryMs([cluster?.CaCertificatePem, cluster?.CaIntermediatePem]),
+    caKeyType: cluster && certifiedKeyType(cluster.CaCertificatePem),
     expiries: isManager ? expiriesOf(catalog) : undefined,
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf({ ...context.localView(), catalog }), nowMs)

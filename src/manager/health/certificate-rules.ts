@@ -3,6 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
+import { nodesWithKeyType, oldKeyType } from '#model/cluster/node-versions.ts'
 import { latestUsersOf, lifetimeMsOf, renewalCommand } from '#model/cluster/user.ts'
 import { countObserved } from '#model/diagnosis/observations.ts'
 import type { Examination, Expiry, NodeObservation } from '#model/diagnosis/observations.ts'
@@ -41,13 +42,25 @@ export const certificatesCheck: DoctorCheck = {
     const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length
     const users = latestUsersOf(examination.view.catalog).length
     const stored = Math.max(0, (examination.expiries?.length ?? 0) - users)
-    return [
+    const checked = [
       `the CA, ${countObserved(examination)}`,
       ...(users > 0 ? [countOf(users, 'user')] : []),
       ...(edge > 0 ? [`${edge} of the edge`] : []),
       ...(stored > 0 ? [countOf(stored, 'other CA')] : []),
     ].join(', ')
+    return [checked, ...noteOldKeys(examination)].join('; ')
   },
+}
+
+/**
+ * Names the keys of the type that meshd no longer generates, and how to replace them. They still
+ * work, so they are no finding. A worker's catalog lacks the types of other nodes' keys.
+ */
+function noteOldKeys({ view, caKeyType, hasQuorum }: Examination): string[] {
+  const nodes = hasQuorum === null ? [] : nodesWithKeyType(view.catalog, oldKeyType)
+  const caNote = `the CA has a ${oldKeyType} key, which \`meshctl swarm ca --rotate\` replaces`
+  const nodeNote = `${oldKeyType} keys on ${listOf(nodes)}, which a node replaces when it leaves and joins again`
+  return [...(caKeyType === oldKeyType ? [caNote] : []), ...(nodes.length > 0 ? [nodeNote] : [])]
 }
 
 function checkCertificates(examination: Examination): Finding[] {

@@ -456,6 +456,8 @@ export interface Examination {
   /** The coordinator's applied index at the start. Every manager had time to reach it. */
   readonly appliedIndex: number
   readonly caNotAfterMs: number
+  /** The type of the root CA's key, such as `ML-DSA-65`. */
+  readonly caKeyType?: string | null | undefined
   /** When the certificates of users and the stored CAs expire. Absent on a worker. */
   readonly expiries?: readonly Expiry[] | undefined
   readonly edgeCertificates: readonly CertificateReport[]

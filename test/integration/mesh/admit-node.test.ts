@@ -20,7 +20,7 @@ import { RealNodes } from '#test/mesh/node/real-nodes.ts'
 
 const nonce = '0123456789abcdef'.repeat(2)
 
-type Request = JoinOptions['request']
+type Request = ReturnType<JoinOptions['request']>
 
 async function requestOf(host: string): Promise<Request> {
   return {
@@ -46,7 +46,7 @@ function targetOf(cluster: RealNodes, role: 'manager' | 'worker') {
 async function joinClient(cluster: RealNodes, role: 'manager' | 'worker' = 'worker') {
   const to = targetOf(cluster, role)
   return (request: unknown, clock = systemClock) =>
-    requestJoin({ ...to, clock, request: request as Request })
+    requestJoin({ ...to, clock, request: () => request as Request })
 }
 
 const refusedFor = (reason: RegExp) => (error: unknown) => {
@@ -82,7 +82,7 @@ test('refuses a false address, name, clock or CSR, and ignores a claimed role', 
   const { publicKey } = honest.certificateRequest
   const mixed = { ...others, publicKey }
   await assert.rejects(join({ ...honest, certificateRequest: mixed }), refusedFor(/proof|key/))
-  const huge = { ...others, publicKey: 'A'.repeat(404) }
+  const huge = { ...others, publicKey: 'A'.repeat(12_000) }
   await assert.rejects(join({ ...honest, certificateRequest: huge }), refusedFor(/ended before/))
 
   const ports = { host: cluster.hostOf(2), tcpPorts: [2377, 7946, 4789], udpPort: 7946 }

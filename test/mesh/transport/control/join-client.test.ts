@@ -125,7 +125,7 @@ async function join(
   clock: Clock = systemClock,
 ): Promise<JoinResult> {
   const request = await createRequest()
-  return requestJoin({ ...at, token, request, timeoutMs: 5000, clock })
+  return requestJoin({ ...at, token, request: () => request, timeoutMs: 5000, clock })
 }
 
 const failsWith = (code: string, reason?: RegExp) => (error: unknown) => {

@@ -35,6 +35,7 @@ function joiningNode(name: string, patch: Partial<JoiningNode> = {}): JoiningNod
     name,
     peerId: `peer of ${name}`,
     keyDigest: 'digest',
+    keyType: 'ML-DSA-65',
     raftId: name.length,
     gossipAddress: '10.0.0.1:7946',
     controlAddress: '10.0.0.1:2377',
