@@ -9,7 +9,7 @@ import type {
   PublishRefusal,
   VersionRange,
 } from './types.ts'
-import { WriterLog } from './writer-log.ts'
+import { WriterLog, type MergedRange } from './writer-log.ts'
 
 /** Writers are divided into this many groups by the hash of their id. See `DigestSummary`. */
 export const writerGroups = 64
@@ -49,8 +49,7 @@ export interface SyncDelta {
 
 /** The outcome of `RecordSet.merge`. */
 export type MergeResult =
-  /** The range was applied. A null value in `changed` means that the key was deleted. */
-  | { readonly kind: 'merged'; readonly changed: readonly DiscoveryRecord[] }
+  | ({ readonly kind: 'merged' } & MergedRange)
   | { readonly kind: 'not-a-member' }
 
 /**
@@ -141,12 +140,12 @@ export class RecordSet {
   /** Applies a received range. A range of this node's own records can only bump its epoch. */
   merge(range: VersionRange, nowMs: number): MergeResult {
     if (range.node === this.#self) {
-      return { kind: 'merged', changed: this.bumpEpoch(range.epoch, nowMs) }
+      return { kind: 'merged', changed: this.bumpEpoch(range.epoch, nowMs), droppedKeys: [] }
     }
     if (!this.#isMember(range.node)) return { kind: 'not-a-member' }
     const log = this.#logs.get(range.node) ?? new WriterLog(range.node, range.epoch, this.#options)
     this.#logs.set(range.node, log)
-    return { kind: 'merged', changed: log.merge(range, nowMs) }
+    return { kind: 'merged', ...log.merge(range, nowMs) }
   }
 
   /**

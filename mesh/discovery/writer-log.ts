@@ -19,6 +19,14 @@ interface Entry {
   readonly deletedAtMs: number | null
 }
 
+/** What a received range has done. */
+export interface MergedRange {
+  /** The records that changed. A null value means that the key was deleted. */
+  readonly changed: readonly DiscoveryRecord[]
+  /** The keys of the records that were not stored, because they exceed the writer's limits. */
+  readonly droppedKeys: readonly string[]
+}
+
 /** The local replica of one writer's records: the latest version of each key, and tombstones. */
 export class WriterLog {
   readonly #node: NodeId
@@ -80,21 +88,24 @@ export class WriterLog {
   }
 
   /**
-   * Applies a received range, and returns the records that changed. A range of an older epoch is
-   * ignored.
+   * Applies a received range. A range of an older epoch is ignored.
    */
-  merge(range: VersionRange, nowMs: number): DiscoveryRecord[] {
-    if (range.epoch < this.#epoch) return []
+  merge(range: VersionRange, nowMs: number): MergedRange {
+    if (range.epoch < this.#epoch) return { changed: [], droppedKeys: [] }
     if (range.epoch > this.#epoch) this.startEpoch(range.epoch, nowMs)
 
     const changed = range.isComplete ? this.#dropUnlisted(range) : []
+    const droppedKeys: string[] = []
     for (const record of range.records) {
       // Any node can replay a signed broadcast. It must not undo a deletion whose tombstone is gone.
       if (record.version <= this.#coverage.through) continue
       const old = this.#entries.get(record.key)
       if (old?.epoch === this.#epoch && old.version >= record.version) continue
       const bytes = recordBytes(record.key, record.value)
-      if (!this.#isWithinLimits(record.key, bytes)) continue
+      if (!this.#isWithinLimits(record.key, bytes)) {
+        droppedKeys.push(record.key)
+        continue
+      }
       changed.push(this.#toRecord(record.key, this.#put(record, bytes, nowMs)))
     }
 
@@ -103,7 +114,7 @@ export class WriterLog {
     if (range.isComplete && range.since === 0) {
       this.#purgedThrough = Math.max(this.#purgedThrough, range.through)
     }
-    return changed
+    return { changed, droppedKeys }
   }
 
   /** Handles a restart of the writer. Its old records stay for `restartGraceMs`. */

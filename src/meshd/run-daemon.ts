@@ -51,6 +51,7 @@ import { claimTemporaryFolders } from '#platform/runtime/temporary-folders.ts'
 import { feedAutolock } from '#node/state/autolock-feed.ts'
 import { ClusterStore } from '#node/state/cluster-store.ts'
 import { feedCredentials } from '#node/state/credentials-feed.ts'
+import { logInvalidRecords } from '#node/state/invalid-records.ts'
 import { readEdgeLabels } from '#node/state/read-edge-labels.ts'
 import { finishRestoring } from '#node/state/restoring.ts'
 import { TableFeed } from '#node/state/table-feed.ts'
@@ -279,6 +280,7 @@ async function startMesh(context: NodeContext) {
   warnOnDemotion(node, name, log)
 
   const store = scope.use(new ClusterStore(node))
+  scope.defer(logInvalidRecords(node, { clock, log }))
   scope.use(new TaskConfirmation({ node, store, clock }))
   scope.defer(node.watchProbeResults((contacts) => store.setContacts(contacts)))
   scope.defer(node.watchCatalog(() => store.setVoters(node.voters())))

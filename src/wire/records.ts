@@ -4,6 +4,8 @@
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
 import { printable } from '#mesh/base/mesh-error.ts'
+import type { RecordKind } from '#mesh/discovery/types.ts'
+import { rotationMarkSchema } from '#mesh/wire/renewal-message.ts'
 import { aliasObstacles, maxAliases, type AliasRecord } from '#model/edge/aliases/alias.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import {
@@ -40,6 +42,7 @@ import {
 } from '#model/observed.ts'
 import { parsePortList } from '#model/formats/port-list.ts'
 import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
+import { runRecordSchema } from './backup-record.ts'
 import { markerKeyPattern } from './marker-proof.ts'
 import { addressHolder } from './address-holder-schema.ts'
 
@@ -348,3 +351,49 @@ export const decodeVolumeRecord = (json: Json): VolumeRecord | null =>
 
 /** The key of the record that lists the tokens of the ACME challenges that a node serves. */
 export const challengesRecordKey = 'edge/challenges'
+
+/**
+ * The most tasks that a node confirms, so that the record stays within the 16 KiB of a
+ * value. Further tasks wait for their timeout.
+ */
+export const maxConfirmedTasks = 1000
+
+/** The schema of a `network/…` record: the short ids of the tasks that a node has confirmed. */
+export const confirmedTasksRecord = z.array(z.string()).max(maxConfirmedTasks)
+
+/** What the readers of each kind of record accept. */
+const recordSchemas: Readonly<Record<RecordKind, z.ZodType>> = {
+  'address/': addressRecord,
+  'backup/': runRecordSchema,
+  'container/': containerRecord,
+  'edge/challenges': z.array(z.unknown()),
+  'edge/container/': edgeContainerRecord,
+  'edge/listed': z.number(),
+  'network/admitted': confirmedTasksRecord,
+  'network/drained': confirmedTasksRecord,
+  'node/authority': rotationMarkSchema,
+  'node/incarnation': z.number(),
+  'node/restoring': z.unknown(),
+  'node/status': nodeRecord,
+  'task/': taskRecord,
+  'transfer/': transferRecord,
+  'volume/': volumeRecord,
+}
+const recordKinds = Object.keys(recordSchemas) as RecordKind[]
+
+/**
+ * Returns why a record's readers treat it as absent, or null if it is valid. A record of a kind that
+ * only a newer version knows has no reader here, and counts as valid.
+ */
+export function findRecordFault(
+  key: string,
+  value: Json,
+): { readonly kind: RecordKind; readonly reason: string } | null {
+  const kind = recordKinds.find((it) => (it.endsWith('/') ? key.startsWith(it) : key === it))
+  if (kind === undefined || value === null) return null
+
+  const [issue] = recordSchemas[kind].safeParse(value).error?.issues ?? []
+  if (issue === undefined) return null
+  const reason = `${issue.path.join('.') || 'value'}: ${issue.message}`
+  return { kind, reason: printable(reason).slice(0, maxTextLength) }
+}

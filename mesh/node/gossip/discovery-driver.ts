@@ -1,8 +1,9 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { NodeId } from '../../base/ids.ts'
 import type { Json } from '../../base/json.ts'
-import { errorMessage, MeshError } from '../../base/mesh-error.ts'
+import { errorMessage, MeshError, printable } from '../../base/mesh-error.ts'
 import { Poller } from '../../base/poller.ts'
+import { LogThrottle } from '../../base/rate-limit.ts'
 import { discoveryDefaults, type DiscoveryOptions } from '../../discovery/limits.ts'
 import { groupOf, RecordSet, writerGroups, type SyncScope } from '../../discovery/record-set.ts'
 import type {
@@ -67,6 +68,7 @@ const maxRepairMs = 10_000
 /** The time that gossipsub needs to graft a new peer. Its heartbeat is one second. */
 const meshJoinMs = 2000
 const epochMarginMs = 24 * 3600 * 1000
+const maxDetailLength = 256
 const maxSyncs = 8
 const maxRounds = 64
 const maxResponseBytes = 512 * 1024
@@ -101,6 +103,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
   /** The peers that have raised this node's epoch. */
   readonly #bumpedBy = new Set<NodeId>()
   readonly #expiry: Poller
+  readonly #dropLog: LogThrottle
   readonly #cancels: (() => void)[]
   /** The epoch and version up to which this node's records have been broadcast. */
   #published = { epoch: 0, through: 0 }
@@ -115,6 +118,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     const { transport, clock, log, isMember } = deps
     this.#deps = { ...deps, log: log.child('discovery') }
     this.#self = self
+    this.#dropLog = new LogThrottle(clock)
     const options = { ...discoveryDefaults, ...discovery }
     this.#records = new RecordSet({ self, epoch, options, isMember })
 
@@ -232,11 +236,11 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
 
   #onBroadcast(bytes: Uint8Array): void {
     if (this.#isStopped) return
-    const { log, signer } = this.#deps
+    const { signer } = this.#deps
     const signature = bytes.subarray(0, signatureBytes)
     const payload = bytes.subarray(signatureBytes)
     const range = decodePublishedRecords(payload)
-    if (isRefused(range)) return log.debug({ ...range }, 'dropped a malformed record broadcast')
+    if (isRefused(range)) return this.#logDrop(undefined, 'a broadcast is malformed', range.refused)
     // Most broadcasts repeat a high-water mark, and the signature is most of their cost.
     if (this.#records.isKnown(range)) return
     // An unknown writer may just have joined. The repair fetches its records once it is in the
@@ -252,15 +256,39 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
     const changed: DiscoveryRecord[] = []
     const mayRelay = this.#deps.signer.isManager(sender)
     for (const range of ranges) {
-      if (!(mayRelay || range.node === sender) || !this.#isPlausibleEpoch(range.epoch)) continue
+      if (!mayRelay && range.node !== sender) continue
+      if (!this.#isPlausibleEpoch(range.epoch)) {
+        this.#logDrop(
+          range.node,
+          "the writer's start time is in the future",
+          `epoch ${range.epoch}`,
+        )
+        continue
+      }
+
       const result = this.#records.merge(range, this.#deps.clock.monotonicMs())
       if (result.kind !== 'merged') continue
+      const [droppedKey] = result.droppedKeys
+      if (droppedKey !== undefined)
+        this.#logDrop(range.node, 'a size limit is exceeded', droppedKey)
       changed.push(...result.changed)
       merged++
     }
     if (merged > 0) this.#expiry.wake()
     this.#watchers.emit(changed)
     return merged
+  }
+
+  /**
+   * Logs that received records were dropped, once a minute for each node and reason.
+   *
+   * @param node - Their writer or sender, if it is known.
+   * @param detail - May hold text from that node.
+   */
+  #logDrop(node: NodeId | undefined, reason: string, detail: string): void {
+    if (!this.#dropLog.shouldLog(`${node} ${reason}`)) return
+    const fields = { node, reason, detail: printable(detail.slice(0, maxDetailLength)) }
+    this.#deps.log.warn(fields, 'dropped gossiped records')
   }
 
   #isPlausibleEpoch(epoch: number): boolean {
@@ -360,7 +388,11 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
       const frame = await transport.request(peer, recordsProtocol, request, syncTimeoutMs)
       if (this.#isStopped) return
       const response = decodeSyncResponse(frame)
-      if (isRefused(response)) throw new MeshError({ code: 'discovery/bad-answer', ...response })
+      if (isRefused(response)) {
+        this.#logDrop(peer, 'a sync response is malformed', response.refused)
+        throw new MeshError({ code: 'discovery/bad-answer', ...response })
+      }
+
       const merged = this.#merge(response.ranges, peer)
       this.#bumpEpochIfBehind(response.digest, peer)
       // A peer that rejects a range keeps lacking it, so no range is sent twice.
@@ -390,7 +422,7 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
   }
 
   #refuse(node: NodeId, refused: string): MeshError {
-    this.#deps.log.debug({ node, refused }, 'rejected a malformed record sync request')
+    this.#logDrop(node, 'a sync request is malformed', refused)
     return new MeshError({ code: 'discovery/bad-question' })
   }
 

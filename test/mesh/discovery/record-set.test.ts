@@ -106,6 +106,7 @@ test('a deletion replicates, even after its tombstone has been purged', () => {
   assert.deepEqual(two.merge(range, 0), {
     kind: 'merged',
     changed: [{ node: a, epoch: 1000, version: 3, key: 'x', value: null }],
+    droppedKeys: [],
   })
   for (const set of [one, two]) set.tick(discoveryDefaults.tombstoneMs)
   pull(away, two, 70_000)

@@ -1,10 +1,10 @@
 // The confirmations that a node's rules are ready for the start or the stop of a task.
-import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { isGrantedTo, type CallGrant } from '#model/calls/call-grant.ts'
 import type { NetworkEndpoint, NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
+import { confirmedTasksRecord, maxConfirmedTasks } from '#wire/records.ts'
 
 /** Publishes this node's gossiped records, and watches those of all nodes. */
 export interface Gossip {
@@ -15,12 +15,6 @@ export interface Gossip {
   ): () => void
 }
 
-/**
- * The most tasks that a node confirms, so that the record stays within the 16 KiB of a
- * value. Further tasks wait for their timeout.
- */
-const maxTasks = 1000
-const recordSchema = z.array(z.string()).max(maxTasks)
 const shortId = (taskId: string): string => taskId.slice(0, 12)
 
 /** What the nodes confirm about tasks. */
@@ -81,7 +75,7 @@ export class RuleAcks implements Disposable {
     this.#unsubscribe = gossip.watchRecords((records) => {
       for (const { node, key, value } of records) {
         if (key !== kind.key || node === gossip.self) continue
-        const tasks = recordSchema.safeParse(value).data
+        const tasks = confirmedTasksRecord.safeParse(value).data
         if (tasks === undefined) this.#byNode.delete(node)
         else this.#byNode.set(node, new Set(tasks))
       }
@@ -91,7 +85,7 @@ export class RuleAcks implements Disposable {
   /** Confirms the tasks of a table whose rules are in force on this node. */
   confirm({ networks }: NetworkTable): void {
     const confirmed = networks.flatMap((network) => this.#kind.tasksOf(network, this.#gossip.self))
-    const tasks = new Set(confirmed.slice(0, maxTasks).map(({ id }) => shortId(id)))
+    const tasks = new Set(confirmed.slice(0, maxConfirmedTasks).map(({ id }) => shortId(id)))
     const before = this.#byNode.get(this.#gossip.self) ?? new Set()
     // A task that no longer waits may stay in the record, which saves a broadcast.
     if (tasks.size === 0 ? before.size === 0 : tasks.isSubsetOf(before)) return

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Json } from '#mesh/base/json.ts'
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import { silentLog } from '#mesh/base/log.ts'
+import { silentLog, type Log } from '#mesh/base/log.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { DiscoveryDriver } from '#mesh/node/gossip/discovery-driver.ts'
 import {
@@ -24,6 +24,12 @@ class Cluster {
   readonly managers = [idOf(0)]
   readonly drivers: DiscoveryDriver<string>[] = []
   readonly hosts: MemoryHost[] = []
+  readonly warnings: object[] = []
+  readonly #log: Log = {
+    ...silentLog,
+    child: () => this.#log,
+    warn: (fields) => void this.warnings.push(fields),
+  }
   verifications = 0
   readonly #random = new SeededRandom(5)
 
@@ -43,7 +49,7 @@ class Cluster {
         transport: host.transport,
         clock: this.clock,
         random: this.#random,
-        log: silentLog,
+        log: this.#log,
         isMember: (node) => !this.removed.has(node),
         signer: {
           ...signer,
@@ -248,4 +254,31 @@ test('each node verifies a change once, and none of the marks that follow it', a
   cluster.driver(0).publish('task/1', { state: 'running' })
   await cluster.clock.run(3000)
   assert.equal(cluster.verifications, 2)
+})
+
+test("logs a member's record that is too large, and only once", async () => {
+  const cluster = new Cluster(2)
+  const epoch = cluster.clock.nowMs()
+  await cluster.clock.run(3000)
+
+  for (const version of [1, 2]) {
+    const records = [{ version, key: 'large', value: 'x'.repeat(17 * 1024) }]
+    const range = {
+      node: idOf(1),
+      epoch,
+      since: version - 1,
+      through: version,
+      isComplete: false,
+      records,
+    }
+    const payload = encodePublishedRecords(range)
+    const signature = fakeRecordSigner(idOf(1), cluster.managers).sign(payload)
+    cluster.hosts[1]?.transport.publish(recordsTopic, Buffer.concat([signature, payload]))
+    await cluster.clock.run(100)
+  }
+
+  assert.deepEqual(cluster.valuesAt(0, 1), {})
+  assert.deepEqual(cluster.warnings, [
+    { node: idOf(1), reason: 'a size limit is exceeded', detail: 'large' },
+  ])
 })
