@@ -36,19 +36,19 @@ export const certificatesCheck: DoctorCheck = {
   name: 'certificates',
   needsNodes: true,
   findings: checkCertificates,
+  notes: noteOldKeys,
   gaps: ({ hasQuorum }) =>
     hasQuorum === null ? [{ what: 'users and the edge', why: 'needs a manager' }] : [],
   summary(examination) {
     const edge = examination.edgeCertificates.filter(({ ID }) => ID !== '').length
     const users = latestUsersOf(examination.view.catalog).length
     const stored = Math.max(0, (examination.expiries?.length ?? 0) - users)
-    const checked = [
+    return [
       `the CA, ${countObserved(examination)}`,
       ...(users > 0 ? [countOf(users, 'user')] : []),
       ...(edge > 0 ? [`${edge} of the edge`] : []),
       ...(stored > 0 ? [countOf(stored, 'other CA')] : []),
     ].join(', ')
-    return [checked, ...noteOldKeys(examination)].join('; ')
   },
 }
 
@@ -58,8 +58,8 @@ export const certificatesCheck: DoctorCheck = {
  */
 function noteOldKeys({ view, caKeyType, hasQuorum }: Examination): string[] {
   const nodes = hasQuorum === null ? [] : nodesWithKeyType(view.catalog, oldKeyType)
-  const caNote = `the CA has a ${oldKeyType} key, which \`meshctl swarm ca --rotate\` replaces`
-  const nodeNote = `${oldKeyType} keys on ${listOf(nodes)}, which a node replaces when it leaves and joins again`
+  const caNote = `the cluster's CA has a ${oldKeyType} key; \`meshctl swarm ca --rotate\` replaces it`
+  const nodeNote = `the keys of ${listOf(nodes)} are ${oldKeyType}; a node gets a new key when it leaves and joins again`
   return [...(caKeyType === oldKeyType ? [caNote] : []), ...(nodes.length > 0 ? [nodeNote] : [])]
 }
 

@@ -17,6 +17,8 @@ export interface DoctorCheck {
   findings(examination: Examination, reachability: Reachability): readonly Finding[]
   /** Names what was checked, or why nothing was. */
   summary(examination: Examination): CheckSummary
+  /** Lists what is worth knowing, but is no problem. A note changes no status and no exit code. */
+  notes?(examination: Examination): readonly string[]
   /** Lists what the check could not examine. A check with a gap is never `ok`. */
   gaps?(examination: Examination, findings: readonly Finding[]): readonly Gap[]
 }

@@ -51,7 +51,10 @@ export function runCheck(
   const findings = isApplicable ? check.findings(examination, reachability) : []
   const summary = isApplicable ? check.summary(examination) : skippedOnWorker
   const gaps = typeof summary === 'string' ? gapsOf(check, examination, findings) : []
-  return resultOf(check.name, summary, findings, gaps)
+  const outcome = resultOf(check.name, summary, findings, gaps)
+
+  const Notes = (isApplicable && check.notes?.(examination)) || []
+  return Notes.length === 0 ? outcome : { ...outcome, result: { ...outcome.result, Notes } }
 }
 
 /** Returns the outcome of the check `name`. It is `ok` only without findings and gaps. */

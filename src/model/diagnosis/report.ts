@@ -52,6 +52,8 @@ export interface CheckResult {
   readonly Summary: string
   /** The check is `skipped` only in part. */
   readonly IsPartial?: true
+  /** What is worth knowing, but is no problem. Absent if there is nothing. */
+  readonly Notes?: readonly string[]
 }
 
 /** Returns the status of a check as a person reads it. */

@@ -91,7 +91,7 @@ function reportOfFailure(error: unknown): DoctorReport {
 }
 
 /**
- * Formats each finding with its remedy, or one line if there is no finding. With `verbose`, the table
+ * Formats each finding with its remedy, or one line if there is no finding, and then the notes. With `verbose`, the table
  * of the checks follows.
  */
 export function formatReport(report: DoctorReport, { verbose }: DoctorFlags = {}): string {
@@ -100,7 +100,11 @@ export function formatReport(report: DoctorReport, { verbose }: DoctorFlags = {}
     ({ Severity, Problem, Remedy }) =>
       `${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
   )
-  const answer = [...new Set(findings)].join('\n') || `${describeCleanReport(report)}\n`
+  const verdict = [...new Set(findings)].join('\n') || `${describeCleanReport(report)}\n`
+  const notes = Checks.flatMap(({ Notes = [] }) => Notes).map(
+    (note) => `note: ${printable(note)}\n`,
+  )
+  const answer = verdict + notes.join('')
   if (verbose !== true) return answer
   const rows = Checks.map((check) => [check.Name, describeStatus(check), printable(check.Summary)])
   return `${answer}\n${formatTable([['CHECK', 'STATUS', 'SCOPE'], ...rows])}`

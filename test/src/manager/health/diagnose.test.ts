@@ -21,6 +21,7 @@ import { transitionOf } from '#model/diagnosis/transition.ts'
 import { nodeById } from '#model/node.ts'
 import { HomeCluster } from '#test/src/manager/homes/home-cluster.ts'
 import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
+import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const dayMs = 86_400_000
@@ -986,4 +987,19 @@ test('prints one line or the findings, and the table only on request', () => {
   )
   assert.match(textOf({ results: { n3: silent } }), /^error: n3.*\n {2}try: .*\n$/)
   assert.match(textOf({ results: { n3: silent } }, true), /^error: .*\n.*\n\nCHECK +STATUS/)
+})
+
+test('names P-256 keys in a note, which is no finding', () => {
+  const cluster = new FakeCluster()
+  for (const name of ['old', 'new']) cluster.addNode(name)
+  cluster.patchNode('old', ({ Mesh: { KeyType: _, ...Mesh }, ...node }) => ({ ...node, Mesh }))
+
+  const checks = doctorChecks.filter(({ name }) => name === 'certificates')
+  const report = reportOf({ view: cluster.view, caKeyType: 'P-256' }, checks)
+  assert.equal(report.Status, 'ok')
+  assert.deepEqual(formatReport(report).trim().split('\n'), [
+    'No problems found on 3 nodes.',
+    "note: the cluster's CA has a P-256 key; `meshctl swarm ca --rotate` replaces it",
+    'note: the keys of old are P-256; a node gets a new key when it leaves and joins again',
+  ])
 })
