@@ -1,14 +1,7 @@
 // The types of the keys in certificates: which type meshd generates for which purpose, which types
 // it accepts, and how each type signs. The ingress process loads this file, so it must not import
 // libp2p, as `keys.ts` does.
-import {
-  generateKeyPairSync,
-  sign,
-  verify,
-  X509Certificate,
-  type KeyObject,
-  type KeyPairKeyObjectResult,
-} from 'node:crypto'
+import { generateKeyPairSync, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
 import { assert } from '../base/assert.ts'
 import * as der from './der.ts'
 
@@ -114,7 +107,9 @@ export const hasLargeKey = (certificatesPem: readonly string[]): boolean =>
   })
 
 /** Generates a key pair. Take the type from `newKeyTypes`. */
-export const generateKeys = (type: GeneratedKeyType): KeyPairKeyObjectResult =>
+export const generateKeys = (
+  type: GeneratedKeyType,
+): Record<'privateKey' | 'publicKey', KeyObject> =>
   type === 'ML-DSA-65'
     ? generateKeyPairSync('ml-dsa-65')
     : generateKeyPairSync('ec', { namedCurve: type })

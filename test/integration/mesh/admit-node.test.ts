@@ -5,6 +5,8 @@ import { test } from 'node:test'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import { createCertificateRequest } from '#mesh/identity/certificate-request.ts'
 import { caDigest, formatJoinToken } from '#mesh/identity/join-token.ts'
+import { delegateDataPath } from '#mesh/identity/data-path-certificate.ts'
+import { certifiedKeyType, generateKeyPem } from '#mesh/identity/key-types.ts'
 import { generateNodeKeys } from '#mesh/identity/keys.ts'
 import { joinCluster } from '#mesh/node/pki/join-cluster.ts'
 import { startReachabilityResponder } from '#mesh/transport/control/reachability.ts'
@@ -153,4 +155,31 @@ test('without a quorum, the refusal names the unreachable managers and allows a 
     assert.match(explainFault(error), /try: .*same token/)
     return true
   })
+})
+
+test("a new cluster has ML-DSA-65 keys, and a member's peer key alone gets no certificate", async () => {
+  await using cluster = new RealNodes()
+  const manager = await cluster.bootstrap()
+  const { identity } = (await cluster.join(2, 'worker')).node
+  const certificates = [
+    ...identity.caCertificatesPem,
+    manager.node.identity.certificatePem,
+    identity.certificatePem,
+    delegateDataPath(identity, Date.now()).certificatePem,
+  ]
+  assert.deepEqual(certificates.map(certifiedKeyType), Array(4).fill('ML-DSA-65'))
+
+  const own = createCertificateRequest(identity)
+  const other = createCertificateRequest({ ...identity, tlsKeyPem: generateKeyPem('ML-DSA-65') })
+  const renew = (certificateRequest: typeof own) =>
+    manager.node.handleRenewal({ version: 1, node: identity.nodeId, certificateRequest })
+  assert.equal((await renew(own)).kind, 'issued')
+  assert.deepEqual(await renew(other), {
+    kind: 'refused',
+    reason: 'the keys do not belong to that node',
+  })
+
+  const join = await joinClient(cluster)
+  const request = { ...(await requestOf(cluster.hostOf(3))), certificateRequest: other }
+  await assert.rejects(join(request), refusedFor(/another node has this peer id/))
 })

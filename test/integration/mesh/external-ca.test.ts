@@ -32,7 +32,7 @@ before(() => cfssl.start())
 after(() => cfssl[Symbol.asyncDispose]())
 
 test('the first server that responds signs a certificate that peers accept', async () => {
-  const keys = verifyCertificateRequest(createCertificateRequest(await generateNodeKeys()))
+  const keys = verifyCertificateRequest(createCertificateRequest(await generateNodeKeys('P-384')))
   assert.ok('peerId' in keys)
   const subject = { ...keys, node: nodeId('n'.repeat(25)), clusterId, role: 'manager' } as const
   const servers = [{ url: closedUrl }, { url: cfssl.url }]
@@ -67,7 +67,7 @@ test("learns a server's root over loopback, but not over plain HTTP from elsewhe
   })
 })
 
-test('swarm ca rotates to a CA without its key only if a server signs for it', async () => {
+test('swarm ca rotates to a CA without its key only if a server signs for every node', async () => {
   await using server = await startApi({ clock })
   const rotate = (url: string) =>
     meshctl(server.socketPath, [
@@ -75,6 +75,13 @@ test('swarm ca rotates to a CA without its key only if a server signs for it', a
       ...['--external-ca', `protocol=cfssl,url=${url}`],
     ])
   assert.match((await rotate(closedUrl)).err, /at least one valid, reachable external CA/)
+  assert.match(
+    (await rotate(cfssl.url)).err,
+    /must sign the ML-DSA-65 keys of n1, n2 and n3.*first rotate/s,
+  )
+  assert.equal(findCluster(server.mesh.view())?.body.CaRotation, undefined)
+
+  server.mesh.patchNodes((node) => ({ ...node, Mesh: { ...node.Mesh, KeyType: 'P-384' } }))
   const { code, err } = await rotate(cfssl.url)
   assert.equal(code, 0, err)
   const { CaRotation, Secrets } = findCluster(server.mesh.view())?.body ?? {}

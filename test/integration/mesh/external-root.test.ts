@@ -11,6 +11,7 @@ import {
   createCertificateRequest,
 } from '#mesh/identity/certificate-request.ts'
 import { parseExternalRoot, type ExternalRoot } from '#mesh/identity/external-root.ts'
+import { generateKeyPem, nodeKeyTypeUnder } from '#mesh/identity/key-types.ts'
 import { issuerOf, issuerOfNode } from '#mesh/identity/node-identity.ts'
 import { isIssuedBy, verifyPeer } from '#mesh/identity/verify-peer.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
@@ -50,6 +51,7 @@ makeRoot('small', '', '-newkey rsa:1024')
 makeRoot('edwards', '', '-newkey ed25519')
 makeRoot('old', ' -sha1', '-newkey rsa:2048')
 makeRoot('mute', ' -addext keyUsage=critical,digitalSignature')
+makeRoot('large', ` -addext nsComment=${'x'.repeat(9000)}`)
 makeSigned('between', 'root', caExtensions + keyIdExtensions)
 makeSigned('cramped', 'narrow', caExtensions + keyIdExtensions)
 makeSigned('leaf', 'root', 'basicConstraints=critical,CA:FALSE\n')
@@ -73,8 +75,11 @@ const kinds = [
 for (const [name, certificates, key] of kinds) {
   test(`${name}, made with openssl, issues certificates that nodes and openssl accept`, async () => {
     const cluster = new TestCluster()
-    const member = await cluster.member()
     const { signer, rootPem } = accepted(certificates.map(file).join(''), file(key))
+    const member = {
+      ...(await cluster.member()),
+      tlsKeyPem: generateKeyPem(nodeKeyTypeUnder([rootPem])),
+    }
     const keys = verifyCertificateRequest(createCertificateRequest(member))
     assert.ok('publicKey' in keys)
     const { nodeId: node, clusterId, role } = member
@@ -128,6 +133,7 @@ test('rejects an unusable external CA with the reason, and never reveals the key
     [file('mute.pem'), file('mute.key'), /keyCertSign/],
     [file('small.pem'), file('small.key'), /RSA \(at least 2048 bits\)/],
     [file('edwards.pem'), file('edwards.key'), /ED25519/i],
+    [file('large.pem'), file('large.key'), /larger than 8192 bytes/],
     [file('old.pem'), file('old.key'), /signed with .*sha1/i],
     [file('root.pem'), file('root.key'), /not valid before/, Date.now() - 10 * 24 * 3600 * 1000],
     [file('root.pem'), file('root.key'), /one more day/, Date.now() + 900 * 24 * 3600 * 1000],
@@ -140,6 +146,11 @@ test('rejects an unusable external CA with the reason, and never reveals the key
     const secret = key.split('\n')[1] ?? ''
     assert.ok(secret === '' || !result.refused.includes(secret))
   }
+})
+
+test('accepts an ML-DSA-65 root', () => {
+  const { ca } = new TestCluster()
+  assert.equal(accepted(ca.caCertificatePem, ca.caKeyPem).rootPem, ca.caCertificatePem)
 })
 
 test('a chain may pass only through a limited number of currently valid CA certificates', async () => {

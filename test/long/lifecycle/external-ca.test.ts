@@ -4,6 +4,7 @@ import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
+import { keyTypeOf } from '#mesh/identity/key-types.ts'
 import { DaemonCluster, waitUntilUp, type Daemon } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { CfsslServer } from '#test/support/external-ca/cfssl-server.ts'
@@ -56,6 +57,10 @@ test('the external CA of swarm init signs for the first node and for joining one
   await outputOf(n1.docker('swarm', 'init', ...externalCa()))
   await outputOf(joinWorker(n2))
   assert.deepEqual([n1, n2].map(isFromCfssl), [true, true])
+  assert.deepEqual(
+    [n1, n2].map((node) => keyTypeOf(certificateOf(node).publicKey)),
+    ['P-384', 'P-384'],
+  )
   const placement = ['--constraint', 'node.hostname==n1', '-p', '8080:80']
   await ok(n1, 'service', 'create', '--name', 'web', ...placement, 'meshd/whoami')
   await waitForTraffic()

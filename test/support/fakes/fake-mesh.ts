@@ -17,7 +17,7 @@ import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
 import type { LeaderView, NodeRole, ProposeOptions } from '#mesh/node/mesh-node.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import type { ServiceSpec, Task, TaskCause } from '#model/docker.ts'
+import type { Node, ServiceSpec, Task, TaskCause } from '#model/docker.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type {
@@ -193,6 +193,12 @@ export class FakeMesh {
     const object = newObject('task', id, body, addressClaims(body.Addresses))
     const change = putChange(object, this.#catalog.get('task', id)?.version)
     assert.equal(this.apply([change]).kind, 'applied')
+  }
+
+  /** Changes the stored body of every node. */
+  patchNodes(patch: (node: Node) => Node): void {
+    const nodes = this.#catalog.list('node')
+    this.apply(nodes.map((object) => updateChange(object, patch(typedBody('node', object)))))
   }
 
   get watcherCount(): number {

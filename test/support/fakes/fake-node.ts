@@ -2,6 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { JoiningNode } from '#mesh/catalog/policy.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
+import { newKeyTypes } from '#mesh/identity/key-types.ts'
 import { raftIdOf } from '#mesh/node/consensus/raft-incarnation.ts'
 import type { NodeView } from '#model/node.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
@@ -32,6 +33,7 @@ export function joiningNode(
     name,
     peerId: `peer-${name}`,
     keyDigest: '00',
+    keyType: newKeyTypes.node,
     raftId: raftIdOf(node),
     gossipAddress: `${host}:7946`,
     controlAddress: `${host}:2377`,

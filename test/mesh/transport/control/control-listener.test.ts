@@ -203,3 +203,26 @@ test('a worker holds only its share of the API connections, and the log names it
   held[0]?.destroy()
   await eventually(async () => assert.ok(await dial(greedy)))
 })
+
+test('agrees on X25519MLKEM768, and on no classical key exchange', async (t) => {
+  const listener = await open()
+  t.after(() => listener.close())
+  const agreesOn = async (ecdhCurve: string): Promise<boolean> => {
+    const address = parseHostPort(listener.address) ?? assert.fail()
+    const socket = connectTls({
+      ...address,
+      ecdhCurve,
+      ALPNProtocols: [joinAlpn],
+      rejectUnauthorized: false,
+    })
+    const isAgreed = await once(socket, 'secureConnect').then(
+      () => true,
+      () => false,
+    )
+    socket.destroy()
+    return isAgreed
+  }
+
+  const results = await Promise.all(['X25519MLKEM768', 'X25519', 'P-256', 'P-384'].map(agreesOn))
+  assert.deepEqual(results, [true, false, false, false])
+})

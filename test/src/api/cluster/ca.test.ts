@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { createRootCa } from '#mesh/identity/certificate-authority.ts'
+import { caDigest } from '#mesh/identity/join-token.ts'
+import { keyDigest } from '#mesh/identity/pem.ts'
 import { issuerOf } from '#mesh/identity/node-identity.ts'
 import { findCluster } from '#api/cluster/swarm.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -100,4 +102,26 @@ test('meshctl swarm ca prints the root, validates its flags and files, and start
   assert.doesNotMatch(bad.err, /SECRET/)
   assert.deepEqual(await ca('--rotate', '-d'), { code: 0, out: '', err: '' })
   assert.equal((await swarmOf(server)).RootRotationInProgress, true)
+})
+
+test("a node's TLSInfo equals the cluster's if the node reports the digests of that CA", async () => {
+  await using server = await startApi()
+  const { TLSInfo } = await swarmOf(server)
+  const describeUnder = async (rootPem: string) => {
+    const TLSDigests = {
+      TrustRoots: [caDigest(rootPem)],
+      CertIssuer: keyDigest(issuerOf(rootPem).publicKey),
+    }
+    server.mesh.patchNodes((node) => ({
+      ...node,
+      Description: { ...node.Description, TLSDigests },
+    }))
+    const { json, text } = await server.call('GET', '/nodes/n2')
+    assert.doesNotMatch(text, /TLSDigests/)
+    return (json as { Description: Pick<Swarm, 'TLSInfo'> }).Description.TLSInfo
+  }
+
+  assert.deepEqual(await describeUnder(TLSInfo.TrustRoot), TLSInfo)
+  const former = await describeUnder(createRootCa('c'.repeat(25), Date.now()).caCertificatePem)
+  assert.deepEqual(former, { TrustRoot: '', CertIssuerSubject: '', CertIssuerPublicKey: '' })
 })

@@ -4,16 +4,20 @@ import { test } from 'node:test'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { getSyscalls } from '#platform/kernel/syscalls.ts'
 import { memberAlgorithms } from '#mesh/identity/tls-options.ts'
-import { TlsContext } from '#platform/kernel/tls/tls-context.ts'
+import { TlsContext, type TlsOptions } from '#platform/kernel/tls/tls-context.ts'
 import { TlsSession } from '#platform/kernel/tls/tls-session.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 
 const skip = getSyscalls() === null ? 'this Node has no node:ffi' : false
 const cluster = new TestCluster()
 
-const contextOf = (identity: NodeIdentity, protocol = 'mesh-test/1'): TlsContext =>
+const contextOf = (
+  identity: NodeIdentity,
+  protocol = 'mesh-test/1',
+  algorithms: TlsOptions['algorithms'] = memberAlgorithms,
+): TlsContext =>
   new TlsContext({
-    algorithms: memberAlgorithms,
+    algorithms,
     certificatesPem: [identity.certificatePem, ...identity.caCertificatesPem].join(''),
     keyPem: identity.tlsKeyPem,
     protocols: [protocol],
@@ -89,6 +93,20 @@ test('fails the handshake on both sides if ALPN does not match', { skip }, async
   assert.match(pair.server.error ?? '', /no application protocol/)
   assert.match(pair.client.error ?? '', /no application protocol/)
   freeAll(pair)
+})
+
+test('neither side agrees on a classical key exchange', { skip }, async () => {
+  const member = await cluster.member()
+  const classical = () =>
+    contextOf(member, undefined, { ...memberAlgorithms, ecdhCurve: 'X25519:P-256' })
+  for (const pair of [
+    createPair(classical(), contextOf(member)),
+    createPair(contextOf(member), classical()),
+  ]) {
+    assert.equal(handshake(pair), false)
+    assert.match(pair.server.error ?? '', /no suitable key share/)
+    freeAll(pair)
+  }
 })
 
 test('rejects plain HTTP and a tampered record', { skip }, async () => {
