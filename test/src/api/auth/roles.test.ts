@@ -101,7 +101,8 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
   const { UnlockKey } = (await server.call('GET', '/swarm/unlockkey')).json as { UnlockKey: string }
   const { catalog } = server.mesh.view()
   const cluster = JSON.stringify(catalog.list('cluster'))
-  const caKey = /PRIVATE KEY-----\\n.*?\\n(.*?)\\n/.exec(cluster)?.[1]
+  // An ML-DSA key is only a seed, most of which is in the first line.
+  const caKey = /PRIVATE KEY-----\\n(.*?)\\n/.exec(cluster)?.[1]
   return {
     'Environment variables': 'canary-of-variable',
     'The data of configs': 'canary-of-config',
