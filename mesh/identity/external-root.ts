@@ -95,8 +95,9 @@ function readSignerAndRoot(text: string): Chain | ExternalRootError {
 /** Returns why the certificate cannot act as a CA, as a phrase to follow its name, or null. */
 function checkCaCertificate(certificate: X509Certificate, nowMs: number): string | null {
   if (!certificate.subject) return 'has no name'
-  if (certificate.raw.length > maxCertificateBytes)
+  if (certificate.raw.length > maxCertificateBytes) {
     return `is larger than ${maxCertificateBytes} bytes`
+  }
   if (!certificate.ca || tryReadParts(certificate) === null) {
     return 'is not a certificate authority (basicConstraints CA:TRUE, keyUsage keyCertSign)'
   }

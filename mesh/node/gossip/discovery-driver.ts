@@ -269,8 +269,9 @@ export class DiscoveryDriver<Key extends string = RecordKey> {
       const result = this.#records.merge(range, this.#deps.clock.monotonicMs())
       if (result.kind !== 'merged') continue
       const [droppedKey] = result.droppedKeys
-      if (droppedKey !== undefined)
+      if (droppedKey !== undefined) {
         this.#logDrop(range.node, 'a size limit is exceeded', droppedKey)
+      }
       changed.push(...result.changed)
       merged++
     }

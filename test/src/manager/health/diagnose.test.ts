@@ -992,7 +992,10 @@ test('prints one line or the findings, and the table only on request', () => {
 test('names P-256 keys in a note, which is no finding', () => {
   const cluster = new FakeCluster()
   for (const name of ['old', 'new']) cluster.addNode(name)
-  cluster.patchNode('old', ({ Mesh: { KeyType: _, ...Mesh }, ...node }) => ({ ...node, Mesh }))
+  cluster.patchNode('old', (node) => {
+    const { KeyType: _, ...Mesh } = node.Mesh
+    return { ...node, Mesh }
+  })
 
   const checks = doctorChecks.filter(({ name }) => name === 'certificates')
   const report = reportOf({ view: cluster.view, caKeyType: 'P-256' }, checks)
