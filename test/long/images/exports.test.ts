@@ -1,4 +1,4 @@
-// The two ways in which `image push` gets layers out of real engines.
+// The two ways in which `image push` gets layers out of real engines, and what `--build` ships.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -84,6 +84,66 @@ async function findBuildx(): Promise<string> {
   return stdout.trim()
 }
 
+interface Builder {
+  /** The commands that stand for `docker`, and for `docker build`. */
+  readonly docker: string
+  readonly build: string
+  /** Whether `web` gets its files from the image of another service. */
+  readonly hasBase: boolean
+}
+
+/**
+ * Deploys the same files twice. In the second deploy, another build takes the images' names after each
+ * build. That must change neither what the cluster gets, nor leave a tag.
+ */
+async function assertShipsOwnBuild(machine: BuildMachine, daemon: Daemon, builder: Builder) {
+  const folder = join(machine.dir, 'stack')
+  const write = (name: string, content: string) =>
+    writeFileSync(join(folder, name), content, { mode: 0o755 })
+  mkdirSync(join(folder, 'bin'), { recursive: true })
+  write('Dockerfile', 'FROM busybox\nCOPY Dockerfile /own\n')
+  write('Dockerfile.web', `FROM ${builder.hasBase ? 'lib' : 'busybox'}\nCOPY Dockerfile /web\n`)
+  write('Dockerfile.other', 'FROM busybox\nCOPY Dockerfile.other /other\n')
+  const contexts = builder.hasBase ? ', additional_contexts: {lib: "service:lib"}' : ''
+  write(
+    'compose.yaml',
+    `services:
+      web: {image: shop/web, build: {dockerfile: Dockerfile.web${contexts}}, deploy: {replicas: 0}}
+      lib: {image: shop/lib, build: ., deploy: {replicas: 0}}`,
+  )
+
+  const deploy = (afterBuild: string): Promise<string> => {
+    const script = [
+      '#!/bin/sh',
+      `PATH='${process.env['PATH']}'`,
+      `[ "$1" = build ] || exec ${builder.docker} "$@"`,
+      `shift; ${builder.build} "$@" && ${afterBuild}`,
+    ]
+    write('bin/docker', script.join('\n'))
+    return machine.run(
+      'env',
+      `PATH=${folder}/bin:${process.env['PATH']}`,
+      `MESH_HOST=unix://${daemon.socketPath}`,
+      join(dirname(daemon.program), 'meshctl'),
+      ...['stack', 'deploy', '--build', '-dc', join(folder, 'compose.yaml'), 'shop'],
+    )
+  }
+  await deploy('true')
+  const other = `${builder.build} -t shop/web -t shop/lib -f ${folder}/Dockerfile.other ${folder}`
+  assert.match(await deploy(other), /^no changes$/m)
+  assert.doesNotMatch(await machine.run(...builder.docker.split(' '), 'images'), /meshctl/)
+}
+
+test('--build works with Podman as docker', async () => {
+  await using machine = new BuildMachine('system')
+  await using cluster = new DaemonCluster()
+  const [daemon] = await Promise.all([cluster.startNode('manager'), machine.start()])
+  const storage = `--root ${machine.dir}/podman --runroot ${machine.dir}/run --storage-driver vfs`
+  const docker = `podman ${storage} --cgroup-manager cgroupfs --events-backend none`
+  await machine.run('sh', '-c', `docker save busybox | ${docker} load`)
+  await assertShipsOwnBuild(machine, daemon, { docker, build: `${docker} build`, hasBase: true })
+})
+
 const onePush = 'inspect tag push rm'
 const twoPushes = 'inspect tag push push rm'
 
@@ -141,6 +201,16 @@ for (const kind of ['system', 'current', 'current-containerd'] as const) {
         await assertBothWaysAgree()
       })
     }
+
+    await t.test('--build ships its own build while another deploy takes the names', async () => {
+      // Docker 20.10 has no additional contexts. Without attestations, buildx writes a wrong id.
+      const build = kind === 'system' ? 'docker build' : `${buildx} build --provenance=false`
+      await assertShipsOwnBuild(machine, daemon, {
+        docker: 'docker',
+        build,
+        hasBase: kind !== 'system',
+      })
+    })
 
     await t.test('leaves nothing after Ctrl-C, while it tags or while files arrive', async () => {
       await change()

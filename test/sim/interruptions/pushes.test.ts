@@ -90,7 +90,7 @@ function readThrough({ streams }: ImageCluster['nodes'][number], line: FaultyLin
   }
 }
 
-async function push(cluster: ImageCluster, line?: FaultyLine): Promise<void> {
+async function push(cluster: ImageCluster, line?: FaultyLine) {
   const path = join(cluster.root, 'line.sock')
   const server = createServer((client) => {
     const api = connect(cluster.api.socketPath).on('error', () => client.destroy())
@@ -101,14 +101,20 @@ async function push(cluster: ImageCluster, line?: FaultyLine): Promise<void> {
   await once(server.listen(path), 'listening')
   await holdImage(cluster, image, 'classic')
   const env = { PATH: `${cluster.root}/bin:${process.env['PATH']}` }
-  await succeeded(meshctl(path, ['image', 'push', 'app'], { env, speedup: 1 }))
+  return succeeded(meshctl(path, ['image', 'push', 'app'], { env, speedup: 1 }))
 }
 
 /** Each returns its line, and the most bytes that may cross it. */
 const phases = {
   'upload to a manager': async (cluster, fault) => {
     const line = new FaultyLine(cluster, fault, 1.7 * layerBytes)
-    await push(cluster, line)
+    const { out, err } = await push(cluster, line)
+    // Each layer's line counts all its parts. Random bytes do not compress.
+    assert.equal(out.match(/: sent 390\.\dKiB$/gm)?.length, 2, out)
+    if (faults[fault].does === 'break') {
+      assert.match(err, /^warning: the connection to \S+ broke during the upload of layer \w+; /)
+      assert.match(out, /: the upload goes on after \d/)
+    }
     return [line, 2.7 * layerBytes]
   },
   'copy to the only other manager that is up': async (cluster, fault) => {

@@ -16,15 +16,18 @@ case "$1 $DOCKER_CONTEXT" in
   version*) echo 'Docker Engine'; exit ;;
 esac
 echo "$DOCKER_CONTEXT $1 $2" >>calls
+echo "$*" >>arguments
 case "$*" in
-  *absent) echo 'No such image' >&2; exit 1 ;;
+  *absent | *.tar) echo 'No such image' >&2; exit 1 ;;
+  'image inspect --platform=linux/amd64 '*) cat selected.json ;;
   'image inspect '*) cat inspect.json ;;
+  'image ls '*) cat listing ;;
   'image save '*) cat image.tar ;;
   *broken*) exit 1 ;;
 esac
 `
 
-type Layout = 'legacy' | 'classic' | 'containerd'
+type Layout = 'legacy' | 'classic' | 'containerd' | 'podman'
 
 /** Makes the engine hold `image`. Its archive lacks the layer at the index `omitted`. */
 export async function holdImage(
@@ -36,7 +39,7 @@ export async function holdImage(
   const bin = join(root, 'bin')
   mkdirSync(bin, { recursive: true })
   writeFileSync(join(bin, 'docker'), script, { mode: 0o755 })
-  writeFileSync(join(bin, 'calls'), '')
+  for (const log of ['calls', 'arguments']) writeFileSync(join(bin, log), '')
   const archive = pack()
   const names = [image.config, ...image.layers].map((content, at, all) => {
     const stored = layout === 'containerd' && at > 0 ? gzipSync(content) : content
@@ -53,6 +56,12 @@ export async function holdImage(
   writeFileSync(join(bin, 'image.tar'), await buffer(archive))
   const Id = blobOf(layout === 'containerd' ? Buffer.from('index') : image.config).Digest
   const RootFS = { Layers: image.layers.map((layer) => blobOf(layer).Digest) }
-  const inspected = { Id, Os: 'linux', Architecture: 'amd64', RootFS }
-  writeFileSync(join(bin, 'inspect.json'), JSON.stringify(inspected))
+  const { architecture } = JSON.parse(String(image.config)) as { architecture: string }
+  const inspected = {
+    Id: layout === 'podman' ? Id.replace('sha256:', '') : Id,
+    Os: 'linux',
+    Architecture: architecture,
+    RootFS,
+  }
+  writeFileSync(join(bin, 'inspect.json'), JSON.stringify([inspected]))
 }

@@ -1,7 +1,5 @@
 // Converts the `build` keys of a project (Compose Build Specification) to calls of `docker build`.
 import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
-import { normalizeArchitecture } from '#model/cluster/constraint.ts'
-import type { NodeDescription } from '#model/docker.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'
 import { parseByteSize } from '#model/formats/units.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -15,8 +13,10 @@ import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnos
 /** The build of one image. */
 export interface ImageBuild {
   readonly image: string
-  /** The arguments of `docker build`, without `--platform`. */
+  /** The arguments of `docker build`, without `--platform` and the contexts of `bases`. */
   readonly args: readonly string[]
+  /** The additional contexts that are other builds of the project, with their normalized image names. */
+  readonly bases: readonly { readonly context: string; readonly image: string }[]
   /** The platforms that the Compose file names, such as `linux/arm64`. */
   readonly platforms: readonly string[]
   /** An inline Dockerfile, for standard input. */
@@ -32,7 +32,6 @@ export interface ImageBuild {
  * value.
  */
 const flagsByKey: Readonly<Record<string, string>> = {
-  additional_contexts: '--build-context',
   args: '--build-arg',
   cache_from: '--cache-from',
   cache_to: '--cache-to',
@@ -50,25 +49,59 @@ const flagsByKey: Readonly<Record<string, string>> = {
   target: '--target',
 }
 
-const otherKeys = ['context', 'dockerfile', 'dockerfile_inline', 'platforms', 'secrets']
+const otherKeys = [
+  'additional_contexts',
+  'context',
+  'dockerfile',
+  'dockerfile_inline',
+  'platforms',
+  'secrets',
+]
 
-/** Returns one build for each image. Errors and ignored keys go to `diagnostics`. */
+/**
+ * Returns one build for each image, with each base before the builds that use it. Errors and ignored
+ * keys go to `diagnostics`.
+ */
 export function toBuilds(project: ComposeProject, diagnostics: Diagnostics): ImageBuild[] {
   const builds = new Map<string, ImageBuild>()
+  const positions = new Map<ImageBuild, SourcePosition>()
   for (const service of Object.values(project.services)) {
     const build = diagnostics.attempt(() => toBuild(service, project, diagnostics))
     if (build === undefined) continue
+    positions.set(build, positionOf(service, 'build'))
     const first = builds.getOrInsert(normalizeImage(build.image), build)
     const isSameBuild = jsonEqual(
-      [first.args, first.platforms, first.input ?? ''],
-      [build.args, build.platforms, build.input ?? ''],
+      [first.args, first.bases, first.platforms, first.input ?? ''],
+      [build.args, build.bases, build.platforms, build.input ?? ''],
     )
     if (!isSameBuild) {
       const message = `another service builds ${build.image} differently; give each its own name`
       diagnostics.error(positionOf(service, 'image'), message)
     }
   }
-  return [...builds.values()]
+
+  const sorted = withBasesFirst(builds)
+  const unbuildable = [...builds.values()].filter((build) => !sorted.includes(build))
+  const [at] = unbuildable.flatMap((build) => positions.get(build) ?? [])
+  if (at !== undefined) {
+    const images = unbuildable.map(({ image }) => image).join(', ')
+    diagnostics.error(at, `cannot build ${images}, because additional_contexts form a cycle`)
+  }
+  return sorted
+}
+
+/** Sorts builds, which are keyed by image, after their bases. It leaves out those that wait for a cycle. */
+function withBasesFirst(builds: ReadonlyMap<string, ImageBuild>): ImageBuild[] {
+  const waiting = new Map(builds)
+  const isReady = ([, { bases }]: [string, ImageBuild]): boolean =>
+    bases.every(({ image }) => !waiting.has(image))
+
+  const sorted: ImageBuild[] = []
+  for (let next = [...waiting].find(isReady); next; next = [...waiting].find(isReady)) {
+    waiting.delete(next[0])
+    sorted.push(next[1])
+  }
+  return sorted
 }
 
 function toBuild(
@@ -89,16 +122,25 @@ function toBuild(
     const isKnown = flag !== undefined || otherKeys.includes(key) || key.startsWith('x-')
     if (!isKnown && value) diagnostics.warn(at, `its key ${key} is ignored`)
     if (flag === undefined) return []
-    return entriesOf(value).map((entry) => `${flag}=${flagValueOf(key, entry, project, at)}`)
+    return entriesOf(value).map((entry) => `${flag}=${flagValueOf(key, entry)}`)
   })
 
   const [context = '.'] = entriesOf(keys['context'])
   const [input] = entriesOf(keys['dockerfile_inline'])
   const file = input === undefined ? dockerfileOf(service.build.keys, context) : ['--file=-']
   const secrets = secretsOf(service, project, at)
+  const contexts = contextsOf(keys, normalizeImage(image), project, at)
   return {
     image,
-    args: [`--tag=${normalizeImage(image)}`, ...file, ...flags, ...secrets.flags, context],
+    args: [
+      `--tag=${normalizeImage(image)}`,
+      ...file,
+      ...flags,
+      ...contexts.flags,
+      ...secrets.flags,
+      context,
+    ],
+    bases: contexts.bases,
     platforms: platform ? [platform] : entriesOf(keys['platforms']),
     input,
     env: secrets.env,
@@ -116,16 +158,50 @@ function entriesOf(value: Json | undefined): string[] {
   })
 }
 
-function flagValueOf(key: string, entry: string, project: ComposeProject, at: SourcePosition) {
-  const [, name = '', value = ''] = /^([^=]*)=(.*)$/s.exec(entry) ?? []
+function flagValueOf(key: string, entry: string): string {
   if (key === 'shm_size') return String(parseByteSize(entry) ?? entry)
   // Before version 25, Docker's command line takes only a colon.
-  if (key === 'extra_hosts') return entry.replace('=', ':')
-  if (key !== 'additional_contexts' || isRemoteContext(value)) return entry
-  if (value.startsWith('service:')) {
-    reject(at, `the context ${value} is not supported; use docker-image://NAME`)
+  return key === 'extra_hosts' ? entry.replace('=', ':') : entry
+}
+
+/** Divides the additional contexts of the build of `image` into other builds of the project, and flags. */
+function contextsOf(keys: JsonObject, image: string, project: ComposeProject, at: SourcePosition) {
+  const otherBuilds = Object.values(project.services)
+    .flatMap((service) => (service.build && service.image ? normalizeImage(service.image) : []))
+    .filter((built) => built !== image)
+
+  const flags: string[] = []
+  const bases: ImageBuild['bases'][number][] = []
+  for (const entry of entriesOf(keys['additional_contexts'])) {
+    const [, context = '', source = ''] = /^([^=]*)=(.*)$/s.exec(entry) ?? []
+    const base = imageOfContext(source, project, at)
+    if (base !== null && otherBuilds.includes(base)) bases.push({ context, image: base })
+    else if (!source.startsWith('service:')) flags.push(`--build-context=${entry}`)
+    else reject(at, `the context ${source} must name a service that builds another image`)
   }
-  return `${name}=${resolvePath(value, { directory: project.directory, home: '/' })}`
+
+  if (bases.length > 0 && entriesOf(keys['pull']).includes('true')) {
+    reject(at, `pull would look for the base ${bases[0]?.image} in a registry; remove that key`)
+  }
+  return { flags, bases }
+}
+
+/** Returns the normalized image of a context `service:NAME` or `docker-image://NAME`, or else null. */
+function imageOfContext(
+  source: string,
+  project: ComposeProject,
+  at: SourcePosition,
+): string | null {
+  const [, scheme, name = ''] = /^(service:|docker-image:\/\/)(.*)$/s.exec(source) ?? []
+  if (scheme === undefined) return null
+  if (scheme !== 'service:') return normalizeImage(name)
+
+  const image = entryOf(project.services, name)?.image
+  if (image !== undefined) return normalizeImage(image)
+  return reject(
+    at,
+    `the context ${source} names no active service; a base that must not run can have deploy.replicas: 0`,
+  )
 }
 
 /**
@@ -159,21 +235,4 @@ function secretsOf(service: ComposeService, project: ComposeProject, at: SourceP
     return `--secret=id=${id},env=${variable}`
   })
   return { flags, env }
-}
-
-/**
- * Chooses the platform of a build: of those that the file names, or else of all, the one that most
- * nodes have. Returns null if neither the file nor a node with an engine names one.
- */
-export function choosePlatform(
-  named: readonly string[],
-  nodes: readonly Pick<NodeDescription, 'Platform' | 'Runtime'>[],
-): string | null {
-  const present = nodes
-    .filter(({ Runtime }) => Runtime !== 'process')
-    .map(({ Platform }) => `${Platform.OS}/${normalizeArchitecture(Platform.Architecture)}`)
-  const countOf = (platform: string): number =>
-    present.filter((each) => `${platform}/`.startsWith(`${each}/`)).length
-  const candidates = named.length > 0 ? named : [...new Set(present)].sort()
-  return candidates.toSorted((a, b) => countOf(b) - countOf(a))[0] ?? null
 }

@@ -1,5 +1,5 @@
 // When `docker push` to loopback exports layers faster than `docker save`. A wrong guess costs only time.
-import type { LocalImage } from './local-docker.ts'
+import type { LocalImage } from './local-image.ts'
 
 type SizedImage = Pick<LocalImage, 'Size' | 'Descriptor' | 'GraphDriver'>
 

@@ -1,9 +1,14 @@
 // `image push`, `image ls` and `image rm`.
+import { statSync } from 'node:fs'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { describeImageUsers, type ApiImage } from '#model/responses/images.ts'
+import { rankPlatforms } from '../../compose/stack/platforms.ts'
 import { capitalize } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
+import { CommandError, toCommandError } from '../session/command-error.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { inspectLocalImage, selectPlatform, type LocalImage } from './local-image.ts'
 import { pushImage } from './push.ts'
 
 export function pushImages(
@@ -12,10 +17,27 @@ export function pushImages(
   { quiet = false }: { readonly quiet?: boolean },
 ): Promise<void> {
   return forEachItem(names, session, async (name) => {
-    const { reference } = await pushImage(session, name, { isQuiet: quiet })
+    const image = await findImage(session, name)
+    const { reference } = await pushImage(session, name, image, { isQuiet: quiet })
     if (quiet) session.io.out(`${reference}\n`)
   })
 }
+
+/** Finds the local image of a name. Of several platforms, it takes the platform of most nodes. */
+async function findImage({ io, client }: Session, name: string): Promise<LocalImage> {
+  const image = await inspectLocalImage(io, name).catch((error: unknown) => {
+    if (!isFile(name)) throw error
+    const { exitCode, text } = toCommandError(error)
+    const hint = `${name} is a file; run \`docker load -i ${name}\` first, and push the name that it prints`
+    throw new CommandError(exitCode, { ...text, hint })
+  })
+  if (image.Descriptor === undefined) return image
+
+  const nodes = (await client.call('GET /nodes')).map(({ Description }) => Description)
+  return selectPlatform(io, image, rankPlatforms([], nodes))
+}
+
+const isFile = (path: string): boolean => orNull(() => statSync(path))?.isFile() === true
 
 const columns = {
   Name: 'NAME',

@@ -10,6 +10,8 @@ export interface DockerCall {
   readonly args: readonly string[]
   /** The error message to show if the command fails. */
   readonly failure: string
+  /** What to try if the command fails. `runDocker` otherwise names the engine. */
+  readonly hint?: string
   readonly input?: string | undefined
   readonly env?: Readonly<Record<string, string>>
   /**
@@ -45,7 +47,8 @@ async function chooseContext(io: CliIo): Promise<EngineContext> {
     (await spawnDocker(io, { args, failure: 'cannot read the Docker context' }, text)).trim()
   const format = '{{.Name}} {{.Endpoints.docker.Host}}'
   const [name = '', host = ''] = (await query('context', 'inspect', '--format', format)).split(' ')
-  if (name === 'default') return defaultContext
+  // Podman has no contexts, and prints nothing.
+  if (name === 'default' || name === '') return defaultContext
 
   // If it does not respond, the next call says so. Another engine may have an older image of the same name.
   const platform = await query('version', '--format', '{{.Server.Platform.Name}}').catch(() => '')
@@ -74,7 +77,7 @@ export async function runDocker<T>(
   const { name: context } = await chosenContexts.getOrInsertComputed(io, chooseContext)
   const engine = io.env['DOCKER_HOST'] || `the Docker context ${context}`
   const hint = `this used ${engine}; if that is the wrong engine, set DOCKER_CONTEXT or DOCKER_HOST`
-  return spawnDocker(io, { ...call, hint, env: { ...call.env, DOCKER_CONTEXT: context } }, consume)
+  return spawnDocker(io, { hint, ...call, env: { ...call.env, DOCKER_CONTEXT: context } }, consume)
 }
 
 /**
@@ -83,7 +86,7 @@ export async function runDocker<T>(
  */
 export async function spawnDocker<T>(
   io: CliIo,
-  call: DockerCall & { readonly hint?: string },
+  call: DockerCall,
   consume: (output: Readable) => Promise<T>,
 ): Promise<T> {
   const { args, failure, hint, input, env, signal, isVerbose = false, isDetached = false } = call
@@ -111,6 +114,8 @@ export async function spawnDocker<T>(
 
   const output = child.stdout as Readable
   const consumed = consume(output)
+  // If `docker` is a script, its child outlives the kill, and would keep the output open.
+  child.once('error', (error) => output.destroy(error))
   // A command that fails also truncates its output, and its own message is the better one.
   const hasStopped = await consumed.then(
     () => false,
@@ -131,39 +136,4 @@ export async function spawnDocker<T>(
   if (status === 0 || hasStopped) return consumed
   const why = messages.trim() || `docker ${args[0]} ended with status ${status}`
   throw new CommandError(exitCodes.error, { what: failure, why, ...(hint && { hint }) })
-}
-
-/** What `docker image inspect` prints. `Id` is the config's digest, except with the containerd store. */
-export interface LocalImage {
-  readonly Id: string
-  readonly RepoTags?: readonly string[] | null
-  readonly Os: string
-  readonly Architecture: string
-  readonly RootFS: { readonly Layers?: readonly string[] }
-  /** The bytes of the image's files, or with the containerd store the bytes of its blobs. */
-  readonly Size: number
-  readonly GraphDriver?: { readonly Name: string }
-  /** Only the containerd store has it, from Engine 28 on. */
-  readonly Descriptor?: object
-}
-
-/**
- * Runs `docker image inspect` for an image of the local engine.
- *
- * @throws CommandError if the engine lacks the image.
- */
-export async function inspectLocalImage(io: CliIo, name: string): Promise<LocalImage> {
-  const failure = `cannot read the image ${name}`
-  const call = { args: ['image', 'inspect', '--format', '{{json .}}', '--', name], failure }
-  return JSON.parse(await runDocker(io, call, text)) as LocalImage
-}
-
-/** Lists the ids of the local images that have this repository or have lost their name, newest first. */
-export async function listBuilds(io: CliIo, repository: string): Promise<string[]> {
-  const args = ['image', 'ls', '--all', '--no-trunc', '--format', '{{.ID}} {{.Repository}}']
-  const output = await runDocker(io, { args, failure: 'cannot list the images' }, text)
-  return output.split('\n').flatMap((line) => {
-    const [id = '', name] = line.split(' ')
-    return name === repository || name === '<none>' ? [id] : []
-  })
 }

@@ -8,7 +8,7 @@ import { humanBytes } from '#model/formats/units.ts'
 import { normalizeImage, repositoryOf } from '#model/formats/image-reference.ts'
 import { maxLayers } from '#model/images/image.ts'
 import type { ImagePlatform, MissingBlobs } from '#model/responses/images.ts'
-import { refusalOf } from '../../api-client/client-error.ts'
+import { ClientError, refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { createRepeat } from '../session/repeat.ts'
 import { printWarnings, type Session } from '../session/session.ts'
@@ -18,13 +18,8 @@ import { CleanupScope } from './cleanup-scope.ts'
 import { exportByPush } from './export-by-push.ts'
 import { isPushFaster } from './export-rules.ts'
 import { LayerProgress } from './layer-progress.ts'
-import {
-  inspectLocalImage,
-  isEngineRemote,
-  listBuilds,
-  runDocker,
-  type LocalImage,
-} from './local-docker.ts'
+import { isEngineRemote, runDocker } from './local-docker.ts'
+import { listBuilds, platformOf, type LocalImage } from './local-image.ts'
 import { TemporaryTag } from './temporary-tag.ts'
 
 /** An image that the cluster has. */
@@ -42,7 +37,7 @@ const chunkBytes = 256 * 1024
 const maxOutageMinutes = 5
 
 /**
- * Uploads the blobs that the cluster lacks, and gives the image its name there. After an interruption it goes on
+ * Uploads the blobs of `local` that the cluster lacks, and names the image `reference` there. After an interruption it goes on
  * with the bytes that are still missing. Another manager needs an unfinished blob from its start.
  *
  * @throws CommandError or ClientError. The cluster then shows nothing of the push.
@@ -50,12 +45,12 @@ const maxOutageMinutes = 5
 export async function pushImage(
   session: Session,
   reference: string,
+  local: LocalImage,
   { isQuiet }: { readonly isQuiet: boolean },
 ): Promise<PinnedImage> {
   const name = normalizeImage(reference)
   const progress = new LayerProgress(isQuiet ? null : session.io)
   try {
-    const local = await inspectLocalImage(session.io, reference)
     await using upload = new BlobUpload(session, name, local, progress)
     const repeat = createRepeat(session, {
       maxOutageMinutes,
@@ -94,7 +89,10 @@ class BlobUpload implements AsyncDisposable {
   readonly steps = new Set<string>()
   readonly #scope = new CleanupScope()
   #exported: ExportedImage | null = null
+  /** The bytes that the manager has kept of each unfinished blob. */
   #offsets: Readonly<Record<string, number>> = {}
+  /** For each blob, the first byte that this push has sent. */
+  readonly #firstOffsets = new Map<string, number>()
   readonly #session: Session
   readonly #name: string
   readonly #local: LocalImage
@@ -191,7 +189,9 @@ class BlobUpload implements AsyncDisposable {
    */
   async #exportBySave(present: ReadonlySet<string>) {
     const failure = `cannot export the image ${this.#name}`
-    const call = { args: ['image', 'save', this.#local.Id], failure, signal: this.#scope.signal }
+    const { Id, selectedPlatform } = this.#local
+    const flags = selectedPlatform === undefined ? [] : [`--platform=${selectedPlatform}`]
+    const call = { args: ['image', 'save', ...flags, Id], failure, signal: this.#scope.signal }
     const archive = await runDocker(this.#session.io, call, async (output) =>
       unpackArchive(output, this.#scope.makeFolder(), present),
     ).catch((error: unknown) => {
@@ -200,16 +200,20 @@ class BlobUpload implements AsyncDisposable {
       const why = toCommandError(error).message
       throw new CommandError(exitCodes.error, { what: failure, why, hint })
     })
-    return (await findArchivedImage(archive, this.#layers)) ?? this.#lacks(this.#local.Id)
+    return (await findArchivedImage(archive, this.#layers)) ?? this.#lacks(Id)
   }
 
   /**
    * Uploads one blob, resuming after the bytes that the manager has kept, and returns the number of
-   * bytes sent. The manager checks the content.
+   * bytes that all attempts of this push have sent. The manager checks the content.
    */
   async #upload(digest: string, file: UnpackedFile): Promise<number> {
     const offset = this.#offsets[digest] ?? 0
-    if (offset > 0) this.steps.add(`${digest} ${offset}`)
+    const step = `${digest} ${offset}`
+    if (offset > 0 && !this.steps.has(step)) {
+      this.steps.add(step)
+      this.#progress.print(`${labelOf(digest)}: the upload goes on after ${humanBytes(offset)}`)
+    }
     return this.#uploadFrom(offset, digest, file).catch((error: unknown) => {
       // A power cut may have damaged the kept bytes, or another version of zstd may have produced them.
       if (offset === 0 || refusalOf(error)?.code !== 'image/damaged') throw error
@@ -236,12 +240,19 @@ class BlobUpload implements AsyncDisposable {
     }
     const body = Readable.from(rest(), { objectMode: false }).on('error', () => {})
 
+    const firstOffset = Math.min(offset, this.#firstOffsets.get(digest) ?? offset)
+    this.#firstOffsets.set(digest, firstOffset)
     try {
       // The manager would close a connection that stays idle while the kept bytes are skipped.
       await once(body, 'readable')
       await this.#session.client.uploadBlob(digest, body, offset)
       this.steps.add(digest)
-      return bytes - offset
+      return bytes - firstOffset
+    } catch (error) {
+      // The manager has just answered the offer, so it was not out of reach.
+      if (!(error instanceof ClientError) || error.fault.kind !== 'unreachable') throw error
+      const what = `the connection to ${error.fault.host} broke during the upload of ${labelOf(digest)}`
+      throw new CommandError(exitCodes.unreachable, { what, why: error.fault.reason })
     } finally {
       compressed.destroy()
     }
@@ -259,10 +270,5 @@ class BlobUpload implements AsyncDisposable {
     })
   }
 }
-
-const platformOf = (image: LocalImage): ImagePlatform => ({
-  os: image.Os,
-  architecture: image.Architecture,
-})
 
 const labelOf = (digest: string): string => `layer ${digest.slice(7, 19)}`

@@ -4,8 +4,8 @@ import type { CleanupScope } from './cleanup-scope.ts'
 import { runDocker } from './local-docker.ts'
 
 /**
- * A second name of a local image, which `docker push` needs. Disposal starts its removal, and the
- * scope waits for that removal, so the upload need not.
+ * A second name of a local image, which `docker push` needs and `docker build` gives. Disposal starts
+ * its removal, and the scope waits for that removal, so the upload need not.
  */
 export class TemporaryTag implements Disposable {
   readonly #io: CliIo
@@ -17,22 +17,29 @@ export class TemporaryTag implements Disposable {
     this.#scope = scope
   }
 
-  /** Gives the image `id` the name. Call it at most once. */
+  /** Gives the image `id` the name. Call this or `adopt`, and at most once. */
   async add(id: string, name: string): Promise<void> {
-    // If Ctrl-C ended these calls, it would be unknown whether the tag exists.
-    const run = (...args: string[]) =>
-      runDocker(this.#io, { args, failure: `cannot change ${name}`, isDetached: true }, text)
+    this.#scope.signal.throwIfAborted()
+    const tagged = this.#run(name, ['image', 'tag', id, name])
+    this.adopt(name, tagged)
+    await tagged
+  }
+
+  /** Takes over the removal of a name that another command gives, unless that command fails. */
+  adopt(name: string, tagged: Promise<unknown> = Promise.resolve()): void {
     const untag = () =>
-      run('image', 'rm', '--force', '--no-prune', name).catch(() =>
+      this.#run(name, ['image', 'rm', '--force', '--no-prune', name]).catch(() =>
         this.#io.err(`warning: a temporary tag is left; run \`docker image rm ${name}\`\n`),
       )
 
-    this.#scope.signal.throwIfAborted()
-    const tagged = run('image', 'tag', id, name)
     let removed: Promise<unknown> | undefined
     this.#remove = () => (removed ??= tagged.then(untag, () => {}))
     this.#scope.defer(async () => void (await this.#remove?.()))
-    await tagged
+  }
+
+  /** Runs a command that Ctrl-C does not end, because it would then be unknown whether the tag exists. */
+  #run(name: string, args: readonly string[]): Promise<string> {
+    return runDocker(this.#io, { args, failure: `cannot change ${name}`, isDetached: true }, text)
   }
 
   [Symbol.dispose](): void {

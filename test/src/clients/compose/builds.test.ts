@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { choosePlatform, toBuilds } from '#clients/compose/stack/builds.ts'
+import { toBuilds } from '#clients/compose/stack/builds.ts'
+import { rankPlatforms } from '#clients/compose/stack/platforms.ts'
 import { Diagnostics } from '#clients/compose/syntax/diagnostics.ts'
 import { assertMessages, load, stackOf, withService, type CaseOptions } from './fixture.ts'
 
@@ -37,11 +38,11 @@ test('the keys become flags, and a later file changes only those that it has', (
     '--build-arg=E=',
     '--build-arg=B=2',
     '--no-cache=true',
-    '--build-context=lib=/lib',
-    '--build-context=base=docker-image://b',
     '--shm-size=1024',
     '--add-host=h:10.0.0.1',
     '--target=prod',
+    '--build-context=lib=/lib',
+    '--build-context=base=docker-image://b',
     '/p/web',
   ])
   assertMessages(messages, /its key ulimits is ignored/)
@@ -79,6 +80,60 @@ test('services share the build of an image, unless they define it differently', 
   assertMessages(differing.messages, /another service builds i differently/)
 })
 
+const sshFlagsOf = (ssh: string) =>
+  buildsOf(withService(`build: {context: web, ssh: ${ssh}}`), {
+    env: { HOME: '/home/ann' },
+  }).builds[0]?.args.slice(1, -1)
+
+test('the paths of SSH keys start at the folder of the file, or at the home folder', () => {
+  assert.deepEqual(sshFlagsOf('[default, "id=./key,/run/key", own=~/.ssh/key]'), [
+    '--ssh=default',
+    '--ssh=id=/p/key,/run/key',
+    '--ssh=own=/home/ann/.ssh/key',
+  ])
+  assert.deepEqual(sshFlagsOf('{default: null, id: key}'), ['--ssh=default', '--ssh=id=/p/key'])
+})
+
+/** Returns the builds of services that are named like their images, each with one additional context. */
+function buildsWithContexts(sources: Readonly<Record<string, string>>, more = '') {
+  const services = Object.entries(sources).map(
+    ([name, source]) =>
+      `${name}: {image: ${name}, build: {additional_contexts: ["base=${source}"]${more}}}`,
+  )
+  return buildsOf(`services: {${services.join(', ')}, db: {image: postgres}}`)
+}
+
+test('a base is built first, whether the context names its service or its image', () => {
+  const { builds, messages } = buildsWithContexts({
+    a: 'service:b',
+    b: 'docker-image://docker.io/library/c',
+    c: 'docker-image://c',
+  })
+  assert.deepEqual(messages, [])
+  assert.deepEqual(
+    builds.map(({ image, bases, args }) => [image, bases, args.slice(1, -1)]),
+    [
+      ['c', [], ['--build-context=base=docker-image://c']],
+      ['b', [{ context: 'base', image: 'c:latest' }], []],
+      ['a', [{ context: 'base', image: 'b:latest' }], []],
+    ],
+  )
+})
+
+const messagesOf = (sources: Record<string, string>, more?: string) =>
+  buildsWithContexts(sources, more).messages
+
+test('a base that cannot be built first is an error', () => {
+  assertMessages(messagesOf({ a: 'service:b', b: 'service:a' }), /cannot build a, b, .* a cycle/)
+  assertMessages(messagesOf({ a: 'service:a' }), /a service that builds another image/)
+  assertMessages(messagesOf({ a: 'service:db' }), /a service that builds another image/)
+  assertMessages(messagesOf({ a: 'service:absent' }), /names no active service/)
+  assertMessages(
+    messagesOf({ a: 'service:b', b: '.' }, ', pull: true'),
+    /pull would look for the base b/,
+  )
+})
+
 const nodeOf = (Architecture: string, Runtime: 'docker' | 'process' = 'docker') => ({
   Platform: { OS: 'linux', Architecture },
   Runtime,
@@ -86,7 +141,7 @@ const nodeOf = (Architecture: string, Runtime: 'docker' | 'process' = 'docker') 
 
 test('a build is for the platform of most nodes, among those that the file allows', () => {
   const nodes = ['x86_64', 'aarch64', 'aarch64'].map((name) => nodeOf(name))
-  assert.equal(choosePlatform([], nodes), 'linux/arm64')
-  assert.equal(choosePlatform(['linux/s390x', 'linux/amd64/v2'], nodes), 'linux/amd64/v2')
-  assert.equal(choosePlatform([], [nodeOf('x86_64', 'process')]), null)
+  assert.deepEqual(rankPlatforms([], nodes), ['linux/arm64', 'linux/amd64'])
+  assert.equal(rankPlatforms(['linux/s390x', 'linux/amd64/v2'], nodes)[0], 'linux/amd64/v2')
+  assert.deepEqual(rankPlatforms([], [nodeOf('x86_64', 'process')]), [])
 })

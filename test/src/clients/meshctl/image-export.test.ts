@@ -12,13 +12,13 @@ import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { blobOf, testImage } from '#test/support/images/test-image.ts'
 
-/** `tag` waits until the test has sent its files. `push` then hangs if there were none, and ignores SIGTERM. */
+/** `tag` waits until the test has sent its files. `push` then hangs if there were none, ignores SIGTERM, and has a child that keeps its output open. */
 const script = `#!/bin/sh
 cd "$(dirname "$0")"
 echo "$*" >>calls
 case $2 in
   tag) until [ -e sent ]; do sleep 0.02; done ;;
-  push) trap '' TERM; [ -s sent ] || exec sleep 600 ;;
+  push) trap '' TERM; [ -s sent ] || (while [ -e calls ]; do sleep 0.1; done) ;;
 esac
 `
 

@@ -1,11 +1,13 @@
 // `image push` and `stack deploy --build`, with a script in place of `docker`.
 import assert from 'node:assert/strict'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { listBuilds } from '#clients/meshctl/image/local-image.ts'
+import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { holdImage } from '#test/support/images/docker-script.ts'
 import { startImageCluster, type ImageCluster } from '#test/support/images/image-cluster.ts'
-import { testImage } from '#test/support/images/test-image.ts'
+import { blobOf, testImage } from '#test/support/images/test-image.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 
 const run = (cluster: ImageCluster, ...args: string[]) =>
@@ -16,12 +18,15 @@ const run = (cluster: ImageCluster, ...args: string[]) =>
 const callsOf = ({ root }: ImageCluster): string[] =>
   readFileSync(join(root, 'bin/calls'), 'utf8').trim().split('\n')
 
+const argumentsOf = ({ root }: ImageCluster): string[] =>
+  readFileSync(join(root, 'bin/arguments'), 'utf8').trim().split('\n')
+
 const outcomesOf = (out: string): string[] =>
   Array.from(out.matchAll(/^layer \w{12}: (\w+)/gm), ([, outcome = '']) => outcome)
 
 test('every layout of an archive gives the same digest', async () => {
   const digests = new Set<string>()
-  for (const layout of ['legacy', 'classic', 'containerd'] as const) {
+  for (const layout of ['legacy', 'classic', 'containerd', 'podman'] as const) {
     await using cluster = await startImageCluster()
     await holdImage(cluster, testImage(['base', 'top']), layout)
     digests.add((await succeeded(run(cluster, 'image', 'push', '-q', 'app'))).out)
@@ -69,6 +74,80 @@ test('a layer that the archive lacks is an error, unless the cluster has it', as
   await succeeded(run(cluster, 'image', 'push', 'base'))
   await holdImage(cluster, testImage(['base', 'top']), 'containerd', 0)
   await succeeded(run(cluster, 'image', 'push', 'app'))
+})
+
+test('output of docker that is no image, and a file in place of a name, get their own errors', async () => {
+  await using cluster = await startImageCluster()
+  await holdImage(cluster, testImage(['base']), 'classic')
+  for (const printed of ['', '[]', '{}', '[{"Id": "a", "RootFS": {}}]']) {
+    writeFileSync(join(cluster.root, 'bin/inspect.json'), printed)
+    assert.match((await run(cluster, 'image', 'push', 'app')).err, /has printed no image/)
+  }
+
+  const { err } = await run(cluster, 'image', 'push', join(cluster.root, 'bin/image.tar'))
+  assert.match(err, /^try: .* is a file; run `docker load -i \S+image.tar` first/m)
+})
+
+test("of an image with several platforms, a push takes the nodes' platform", async () => {
+  await using cluster = await startImageCluster()
+  const pathOf = (file: string) => join(cluster.root, 'bin', file)
+  await holdImage(cluster, testImage(['for the nodes']), 'classic')
+  renameSync(pathOf('inspect.json'), pathOf('selected.json'))
+  const Id = blobOf(Buffer.from('index')).Digest
+  const ofLaptop = { Id, Os: 'linux', Architecture: 'arm64', RootFS: {}, Descriptor: {} }
+  writeFileSync(pathOf('inspect.json'), JSON.stringify([ofLaptop]))
+
+  await succeeded(run(cluster, 'image', 'push', 'app'))
+  assert.equal(argumentsOf(cluster).at(-1), `image save --platform=linux/amd64 ${Id}`)
+  assert.match((await run(cluster, 'image', 'ls')).out, /^app:latest .* linux\/amd64 /m)
+})
+
+test('the earlier builds of an image include those that a node has pulled', async () => {
+  await using cluster = await startImageCluster()
+  await holdImage(cluster, testImage(['base']), 'classic')
+  const listing = ['a app', 'b <none>', 'c 127.0.0.1:62377/app', 'd other', 'e 127.0.0.1:1/webapp']
+  writeFileSync(join(cluster.root, 'bin/listing'), listing.join('\n'))
+  const env = { PATH: `${cluster.root}/bin:${process.env['PATH']}`, DOCKER_HOST: 'unix:///engine' }
+  assert.deepEqual(await listBuilds({ env } as unknown as CliIo, 'app'), ['a', 'b', 'c'])
+})
+
+test('--build finds an image and a base by a tag of its own, which it removes also after a failure', async () => {
+  await using cluster = await startImageCluster()
+  const web = 'web: {image: web, build: {additional_contexts: {lib: "service:app"}}}'
+  const services = `${web}, app: {image: app, build: .}`
+  const privateTags = /meshctl\.invalid\/build:\w+-/g
+  const callsWithTags = () =>
+    argumentsOf(cluster).flatMap((line) =>
+      line.match(privateTags) ? line.replaceAll(privateTags, 'own-').replace(/ \/\S+$/, '') : [],
+    )
+
+  await holdImage(cluster, testImage(['base']), 'classic')
+  await deployServices(cluster, services, '--build', 's')
+  const [firstTag] = argumentsOf(cluster).join().match(privateTags) ?? []
+  assert.deepEqual(callsWithTags(), [
+    'build --platform=linux/amd64 --tag=own-0 --tag=app:latest',
+    'image inspect -- own-0',
+    'build --platform=linux/amd64 --tag=own-1 --build-context=lib=docker-image://own-0 --tag=web:latest',
+    'image inspect -- own-1',
+    'image rm --force --no-prune own-1',
+    'image rm --force --no-prune own-0',
+  ])
+  assert.equal(argumentsOf(cluster).filter((it) => it.startsWith('image inspect')).length, 2)
+
+  await holdImage(cluster, testImage(['base']), 'classic')
+  const failing = 'app: {image: app, build: .}, x: {build: {target: broken}}'
+  await assert.rejects(deployServices(cluster, failing, '--build', 's'), /has failed/)
+  assert.equal(callsWithTags().at(-1), 'image rm --force --no-prune own-0')
+  assert.ok(firstTag && !argumentsOf(cluster).join().includes(firstTag))
+})
+
+test('a build that ignores the platform names its base image as the cause', async () => {
+  await using cluster = await startImageCluster()
+  await holdImage(cluster, testImage(['base'], 'arm64'), 'classic')
+  await assert.rejects(
+    deployServices(cluster, 'web: {image: app, build: .}', '--build', 's'),
+    /no node can run it\nwhy: the build was for linux\/amd64, so its base image is probably/,
+  )
 })
 
 test('--build pins what it has built, and an unchanged or failed build updates nothing', async () => {
