@@ -91,8 +91,8 @@ export function convergenceOf(
   const failure = findFailure(service, tasks, change, { progress, hasCompleted, hasFailed })
 
   // A scale or a start releases nothing new, so its tasks are not monitored.
-  const { monitorLeftMs, ...timing } = timingOf(service, progress, current)
-  const stableMs = Math.max(isSettling ? settleMs : 0, change === 'scale' ? 0 : monitorLeftMs)
+  const { monitorLeftMs, settleLeftMs, ...timing } = timingOf(service, progress, current)
+  const stableMs = Math.max(isSettling ? settleLeftMs : 0, change === 'scale' ? 0 : monitorLeftMs)
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
   const failed = tasks.filter((task) => hasTaskFailed(task) && upToDate.has(task.ID))
   const [taskError] = errorsOf(failed.toSorted((a, b) => b.Version.Index - a.Version.Index))
@@ -125,8 +125,11 @@ function timingOf(
   const monitorLeftMs = tasks
     .filter(isRunning)
     .reduce((longest, { ID }) => Math.max(longest, monitorMs - (uptimes.get(ID) ?? 0)), 0)
+  // Each write resets the status, and an update completes only after the cluster has watched it for `monitor`.
+  const watchedMs = UpdateStatus?.State.endsWith('completed') === true ? monitorMs : 0
   return {
     monitorLeftMs,
+    settleLeftMs: Math.max(0, settleMs - watchedMs),
     maxStepMs: Math.max(deadlineMs, defaultUpdateDeadlineMs) + delayMs + monitorMs,
     isRollingBack: UpdateStatus?.State === 'rollback_started',
   }

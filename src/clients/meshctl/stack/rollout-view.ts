@@ -7,7 +7,7 @@ import { isUnplaced, type ServiceWait } from '../rollout/service-wait.ts'
 import type { WaitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
-import { describeLastState, hasUnusualError, statusOf } from './service-state.ts'
+import { describeLastState, hasUnusualError, servesNewVersion, statusOf } from './service-state.ts'
 
 const maxLiveLines = 20
 
@@ -29,6 +29,8 @@ export class StackWaitView {
   readonly #live: LiveLines | null
   readonly #printedKeys = new Set<string>()
   readonly #lastTextByName = new Map<string, string>()
+  /** The services of which the view has said that their new version serves. */
+  readonly #servingNames = new Set<string>()
   /** For each wait, the `pendingStateOf` that the scheduler was last asked about. */
   readonly #explained = new Map<ServiceWait, string>()
 
@@ -42,7 +44,16 @@ export class StackWaitView {
   async show(rows: readonly RolloutRow[], isOver: boolean): Promise<void> {
     if (this.#live !== null) this.#live.render(liveLinesOf(rows))
     else if (!this.#isQuiet) for (const row of rows) this.#printIfNew(row, isOver)
+    if (!this.#isQuiet) for (const row of rows) this.#printIfServing(row)
     await this.#explainNext(rows)
+  }
+
+  /** Says once that visitors get the new version, because the deploy still waits for `monitor` then. */
+  #printIfServing({ name, wait }: RolloutRow): void {
+    if (!wait?.state || wait.failure !== null || this.#servingNames.has(name)) return
+    if (!servesNewVersion(wait.state, this.#io.nowMs() - wait.startedMs)) return
+    this.#servingNames.add(name)
+    this.printLine(`${name}: the new version has begun to serve`)
   }
 
   #printIfNew(row: RolloutRow, isOver: boolean): void {

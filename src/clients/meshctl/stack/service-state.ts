@@ -1,6 +1,7 @@
 // Words how far one service of a stack has come.
 import type { ApiTask } from '#model/responses/objects.ts'
-import { errorKeyOf, routineWaitOf } from '../output/progress.ts'
+import { errorKeyOf, isRunning, routineWaitOf } from '../output/progress.ts'
+import { hasRouteLabels } from '../output/service-urls.ts'
 import { errorsOf, unmonitoredText } from '../rollout/convergence.ts'
 import type { ServiceState, ServiceWait } from '../rollout/service-wait.ts'
 
@@ -39,6 +40,21 @@ function describeState(state: ServiceState): StatusLine {
   const [error] = [...errorsOf(failed), ...waits]
   if (!error) return { text }
   return { text: `${text}: ${error}`, key: failed[0] && `${text}: ${errorKeyOf(failed[0])}` }
+}
+
+/**
+ * Whether an update has a new task that serves a route or a published port. In an update, a task runs only
+ * once it is ready. A canary is left out, because its own lines say what it serves.
+ *
+ * @param elapsedMs - The time since the update was submitted. An older task is not new: after a rollback
+ *   between the requests of one poll, it counts as up to date.
+ */
+export function servesNewVersion({ service, current }: ServiceState, elapsedMs: number): boolean {
+  const hasClients = hasRouteLabels(service) || Boolean(service.Endpoint?.Ports?.length)
+  const isUpdate =
+    service.UpdateStatus?.State === 'updating' && service.Traffic?.Canary === undefined
+  const started = current.filter(({ UptimeMs = 0 }) => UptimeMs <= elapsedMs)
+  return hasClients && isUpdate && started.some((task) => isRunning(task) && !task.Status.Err)
 }
 
 /** Whether a task has an error that is not only the normal wait for a volume or for its port. */

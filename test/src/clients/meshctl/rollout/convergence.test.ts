@@ -62,6 +62,12 @@ const cases: readonly (readonly [name: string, input: Case, outcome: string])[] 
   ['a surplus task runs', { tasks: ['running', 'running'] }, 'wait'],
   ['a task is outdated', { tasks: ['old running'] }, 'wait'],
   ['the update is still monitored', { tasks: ['running'], update: 'updating' }, 'wait'],
+  ['the update has completed', { tasks: ['running'], update: 'completed' }, 'done'],
+  [
+    'the same, with a monitor period of 1 ms',
+    { tasks: ['running'], update: 'completed', spec: { UpdateConfig: { Monitor: 1e6 } } },
+    'done if stable',
+  ],
   ['no replicas', { tasks: [], replicas: 0 }, 'done'],
   ['stopped after a failure', { tasks: ['failed'], replicas: 'stopped' }, 'done'],
   ['global, with no tasks yet', { tasks: [], replicas: 'global' }, 'done if stable'],
@@ -90,7 +96,7 @@ const cases: readonly (readonly [name: string, input: Case, outcome: string])[] 
   [
     'rolled back on request',
     { tasks: ['running'], update: 'rollback_completed', change: 'rollback' },
-    'done if stable',
+    'done',
   ],
   [
     'rolled back earlier',

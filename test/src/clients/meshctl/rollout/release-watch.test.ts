@@ -196,6 +196,26 @@ test('a site with a volume that is left down says so first, with the way back', 
   assert.match(served.err, /^error: the update of service s_web is paused/m)
 })
 
+test('a deploy says once that the new version serves, and only after a new task runs', async (t) => {
+  const { deploy, addTask, deleteTasks, store, service, undo } = await start(t)
+  const setState = (state: UpdateState) => () =>
+    store({ ...service().body, UpdateStatus: statusOf(state) })
+  const serving = /^s_web: the new version has begun to serve$/gm
+  await deploy('first')
+
+  const failing = [deleteTasks, addTask('bad', 'starting'), setState('updating'), deleteTasks, undo]
+  assert.equal((await deploy('bad', { steps: failing })).out.match(serving), null)
+
+  const steps = [
+    deleteTasks,
+    addTask('good', 'running'),
+    setState('updating'),
+    () => {},
+    setState('completed'),
+  ]
+  assert.equal((await deploy('good', { steps })).out.match(serving)?.length, 1)
+})
+
 test('a crash loop fails a first deploy, with the log of a task that has left the history', async (t) => {
   const { deploy, addTask, deleteTasks } = await start(t)
   const twoSeconds = Array.from({ length: 10 }, () => () => {})
