@@ -1,4 +1,5 @@
 // Finds the ways from outside that lead past a guard.
+import { memoize } from '../catalog-object.ts'
 import { listOf } from '../formats/words.ts'
 import type { CompiledEdge } from '../edge/compile.ts'
 import type { EdgeService, MiddlewareDeclaration } from '../edge/declarations.ts'
@@ -104,7 +105,7 @@ const outrankedGuardsOf = (guarded: readonly AccessWay[]) =>
 const nameOf = (reference: string): string => splitReference(reference).name
 
 /** By the name of a service or container: a guard that its labels define, and that no router uses. */
-function unusedGuardsOf({ services, routers, file }: CompiledEdge): Map<string, string> {
+function findUnusedGuards({ services, routers, file }: CompiledEdge): Map<string, string> {
   const declared = [...file.middlewares, ...services.flatMap(({ traefik }) => traefik.middlewares)]
   const byName = Map.groupBy(declared, ({ name }) => name)
 
@@ -124,6 +125,8 @@ function unusedGuardsOf({ services, routers, file }: CompiledEdge): Map<string, 
     ),
   )
 }
+
+const unusedGuardsOf = memoize(findUnusedGuards)
 
 /** Whether a middleware may be meant to guard its service. A login server defines its middleware for others. */
 function isGuardFor(service: EdgeService, { definition }: MiddlewareDeclaration): boolean {

@@ -25,6 +25,8 @@ import { jsonEqual } from '../json-equal.ts'
 import { besideGuards, declareSites } from '../labels/route-declarations.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import {
+  deployLabel,
+  imageLabel,
   namespaceLabel,
   portClaim,
   serviceView,
@@ -111,8 +113,8 @@ function forgetRemovedServices(catalog: CatalogReader): void {
  */
 export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
   const { id, name, labels, ports, template } = service
-  // The default rule may read any label.
-  const edgeLabels = Object.entries(labels).filter(([label]) => label !== 'com.docker.stack.image')
+  // The default rule may read any label. These two change with each deploy, and declare no route.
+  const { [imageLabel]: _image, [deployLabel]: _deploy, ...edgeLabels } = labels
   const input = {
     name,
     edgeLabels,

@@ -39,7 +39,8 @@ export function checkRoutes({
   changed,
   openRouters = new Set(),
 }: ChangeOfRoutes): ChangeFindings {
-  if (before === null || after === null) return { risks: [], warnings: [] }
+  // Most deploys change no route, and the compiler then returns the same edge.
+  if (before === null || after === null || before === after) return { risks: [], warnings: [] }
   const services = [fileOwner, ...before.services, ...after.services]
   const authors = new Set(services.filter(({ name }) => changed.has(name)).map(ownerKeyOf))
 

@@ -21,6 +21,7 @@ const changedRoutersOf = (edge: CompiledEdge, other: CompiledEdge): LinkedRouter
 
 /** Lists the routers of `before` that are changed or removed in `after`. */
 export function diffRouters(before: CompiledEdge, after: CompiledEdge): RouterChange[] {
+  if (before === after) return []
   const byRule = Map.groupBy(changedRoutersOf(after, before), ruleIdentityOf)
   return changedRoutersOf(before, after).map((former) => ({
     former,

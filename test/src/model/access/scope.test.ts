@@ -12,7 +12,7 @@ import { scopeOfChange } from '#model/access/scope.ts'
 import { compileServices } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { deployLabel, namespaceLabel } from '#model/service.ts'
 import { firstSeed } from '#test/support/failed-seeds.ts'
 import { htpasswd, labelsOf } from '../edge/label-cases.ts'
 
@@ -76,6 +76,22 @@ function check(before: AccessState, after: AccessState, name: string, scope?: De
     warnings: bypassWarnings(bypasses),
   }
 }
+
+test("a deploy's number and the order of labels neither compile the routes nor widen the check", () => {
+  const random = new SeededRandom(1)
+  const specs = names.map((each) => randomSpec(each, random))
+  const before = stateOf(
+    specs.map((it) => ({ ...it, Labels: { ...it.Labels, [deployLabel]: '7' } })),
+  )
+  const after = stateOf(
+    specs.map((it) => ({
+      ...it,
+      Labels: Object.fromEntries(Object.entries(it.Labels ?? {}).toReversed()),
+    })),
+  )
+  assert.equal(after.edge, before.edge)
+  assert.deepEqual(listWays(after, scopeOfChange(before, after, new Set())), [])
+})
 
 test('the check of a deploy gives the same result in its scope as over all destinations', () => {
   const seen = new Set<string>()
