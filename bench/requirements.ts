@@ -49,7 +49,8 @@ const packages = {
 const remedies = {
   root: 'run the benchmarks as root',
   io_uring: 'allow io_uring in the kernel, or add --engines epoll',
-  micromamba: 'put micromamba on the PATH; it provides Traefik and an S3 server from conda-forge',
+  micromamba:
+    'put micromamba on the PATH; it provides Traefik, Compose and an S3 server from conda-forge',
   'the git history': 'run `git fetch --unshallow` in a clone of the repository',
 } as const
 
@@ -87,6 +88,7 @@ const needs = {
   'scale-scheduling': history,
   'scale-change': [],
   stack: engines,
+  deploy: [...engines, 'curl', 'micromamba'],
   image: [...engines, ...registry],
   push: [...engines, ...registry, ...history],
   'push-large': [...engines, ...registry, ...history],
@@ -191,7 +193,7 @@ export function installRequirements(): void {
     run('env', 'DEBIAN_FRONTEND=noninteractive', 'apt-get', 'install', '--yes', ...missing)
   }
   run(join(productRoot, 'test/support/docker/unpack-engine.sh'))
-  for (const name of ['traefik', 'rclone']) {
+  for (const name of ['traefik', 'rclone', 'docker-compose']) {
     run(join(productRoot, 'test/support/conda-program.sh'), name)
   }
 }

@@ -6,6 +6,7 @@ import { availableParallelism } from 'node:os'
 import { measureAddress } from './address.ts'
 import { parseArguments, usage, type BenchArguments, type BenchOptions } from './arguments.ts'
 import { measureBackup } from './backup.ts'
+import { measureDeploy } from './deploy.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
 import { measureFootprint } from './footprint.ts'
@@ -69,6 +70,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'scale-scheduling': () => measureScheduling(),
   'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
+  deploy: (options) => measureDeploy({ rounds: 7, ...options }),
   image: (options) => measureImage({ rounds: 5, megabytes: 200, ...options }),
   push: (options) => measurePush({ rounds: 5, megabytes: 200, ...options }),
   'push-large': (options) => measurePush({ rounds: 3, megabytes: 1000, ...options }),

@@ -74,7 +74,7 @@ async function inParallel(
 }
 
 /** Deploys the stack `new`, and waits until its three routers answer. */
-export async function deploy(node: SiteNode): Promise<void> {
+async function deploy(node: SiteNode): Promise<void> {
   const file = join(node.dir, 'stack.yml')
   const secret = join(node.dir, 'secret')
   writeFileSync(secret, 'correct horse')
@@ -92,6 +92,11 @@ export async function deploy(node: SiteNode): Promise<void> {
 export async function deployAnew(node: SiteNode): Promise<void> {
   await deploy(node)
   await sleep(hostCheckDelayMs)
+}
+
+/** Deploys the unchanged stack `new` ten times, because the kernel counts CPU time in steps of 10 ms. */
+export async function deployUnchanged(node: SiteNode): Promise<void> {
+  for (let count = 0; count < 10; count++) await deploy(node)
 }
 
 /** Removes the stack `new`, and waits until its routes and the engine's network are gone. */

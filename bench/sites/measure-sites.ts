@@ -16,8 +16,8 @@ import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../
 import { printProgress, printRound } from '../run-benchmarks.ts'
 import {
   commands,
-  deploy,
   deployAnew,
+  deployUnchanged,
   grow,
   trickle,
   undeploy,
@@ -113,10 +113,10 @@ async function* measureMany(sides: SiteSides, options: SitesOptions): AsyncItera
     printRound(round, rounds, 'deploy')
     if (round > 1) await Promise.all([ours, previous, swarm].map(undeploy))
     await rows.inTurns('deploy', [ours, previous, swarm], deployAnew)
-    await rows.inTurns('deploy-same', [ours, previous, swarm], deploy)
+    await rows.inTurns('deploy-same', [ours, previous, swarm], deployUnchanged)
   }
   yield rows.compare('deploy', 'swarm', 1.3)
-  yield rows.compare('deploy-same', 'swarm', 3)
+  yield rows.compare('deploy-same', 'swarm', 2.5)
 
   for (const [row, command] of Object.entries(commands)) {
     await rows.inTurns(row, [ours, previous], command)
