@@ -263,6 +263,16 @@ export interface Task {
   readonly Restarts?: number
   /** Extension: an update created the task, so its outcome decides whether the update continues. */
   readonly IsUpdate?: true
+  /**
+   * Extension: a running update or rollback replaces the task's container. Tasks with the same container
+   * have the same number. The ingress repeats a request for a missing script on another version.
+   */
+  readonly OldVersion?: number
+  /**
+   * Extension: the task is stopped, but its node keeps it running for such repeats while this field is
+   * present. The leader removes the field at `Until`, or once the service has another `SpecVersion`.
+   */
+  readonly Linger?: { readonly Until: string; readonly SpecVersion: number }
   /** Extension: the `CanaryState.Version` of the canary that created the task. */
   readonly Canary?: number
   /** Extension: the `TaskMove.Index` of the move that created the task. */

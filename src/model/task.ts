@@ -202,6 +202,16 @@ export const seenFromSlot = (task: TaskView): TaskView =>
     ? { ...task, isRunnable: false, desired: 'shutdown', stopCause: 'node-lost' }
     : task
 
+/** Longest time for which a task lingers. */
+export const maxLingerMs = 30_000
+
+/**
+ * Whether a replaced task still runs to serve the scripts of its version. It is not runnable, so it has
+ * left the routes, DNS and the virtual IP, and counts as no replica. See `Task.Linger`.
+ */
+export const isLingering = ({ desired, hasEnded: isOver, body }: TaskView): boolean =>
+  body.Linger !== undefined && desired === 'shutdown' && !isOver
+
 /** Whether a task, running or not, still occupies its slot. */
 export const holdsSlot = ({ desired, body }: TaskView): boolean =>
   desired !== 'remove' && body.IsVacated !== true

@@ -141,6 +141,7 @@ const endpoint = z.object({
   preferred: z.boolean(),
   isOffSite: z.boolean().exactOptional(),
   isCanary: z.boolean().exactOptional(),
+  version: z.object({ serviceId: z.string(), index: count }).exactOptional(),
   slot: count.exactOptional(),
   drainMs: z.number().min(0).exactOptional(),
   network: z.string().exactOptional(),
@@ -236,6 +237,7 @@ const edgeUpstream: z.ZodType<EdgeUpstreamConfig> = listenerIdentity.extend({
   options,
   endpoints: z.array(endpoint),
   readiness: readiness.exactOptional(),
+  lingering: z.array(endpoint).exactOptional(),
   control: control.exactOptional(),
 })
 

@@ -166,9 +166,9 @@ const loginServersOf = (edge: CompiledEdge | null, id: string): string[] =>
 function readyBackendOf(view: ClusterView, id: string, upstream: EdgeUpstream | undefined) {
   const service = serviceById(view.catalog, id)
   if (service !== undefined) {
-    const records = tasksOfService(view.catalog, id).map((task) =>
-      taskRecordOf(view.observed, task),
-    )
+    const records = tasksOfService(view.catalog, id)
+      .filter(({ isRunnable }) => isRunnable)
+      .map((task) => taskRecordOf(view.observed, task))
     const isReady = records.some((record) => record?.serving && !record.closedPorts)
     return isReady ? ({ Kind: 'service', Name: service.name } as const) : null
   }

@@ -261,8 +261,9 @@ export class ChangeSet {
     this.#editTask(buildTaskView(task, body))
   }
 
-  unmarkLost(task: TaskView): void {
-    const { IsLost: _mark, ...body } = task.body
+  /** Removes a mark from a task. `task` must be its latest view. */
+  unmarkTask(task: TaskView, mark: 'IsLost' | 'OldVersion' | 'Linger'): void {
+    const { [mark]: _removed, ...body } = task.body
     this.#editTask(buildTaskView(task, body))
   }
 

@@ -227,7 +227,7 @@ function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskV
   const isConfirmed = record !== undefined && record.isUnconfirmed !== true
   const isKept = hasReturned && (isConfirmed || successors.length === 0)
   if (!isKept && rescheduleAfterMs(changeSet, task) !== Infinity) return
-  changeSet.unmarkLost(task)
+  changeSet.unmarkTask(task, 'IsLost')
   // A successor that has found no node is dropped, so that an update replaces the task in its turn.
   for (const other of changeSet.tasksOf(task.serviceId)) {
     if (other.slot === task.slot && other.node === null) stopTask(changeSet, other, 'superseded')

@@ -24,6 +24,7 @@ import { reconcileGlobal } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
 import { findLostTasks, settleLostTasks, type LeaderState } from './lost-nodes.ts'
 import { updateNodes } from './node-status.ts'
+import { markOldVersions } from './old-versions.ts'
 import { DirtyTracker } from './queue/dirty-tracker.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { startDelayedTasks } from './restart.ts'
@@ -187,6 +188,7 @@ export class Reconciler {
       waitForCauses(changeSet, serviceId, explanation)
     })
     startDelayedTasks(changeSet, lost.isLost)
+    markOldVersions(changeSet)
 
     // Release what is no longer used.
     const historyLimit = clusterOf(catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit

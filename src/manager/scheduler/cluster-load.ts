@@ -146,8 +146,12 @@ const addsSameLoad = (left: TaskView, right: TaskView): boolean =>
  * if the task holds none.
  */
 function resourcesKey(task: TaskView | undefined): string {
-  if (task === undefined || task.hasEnded) return ''
-  const { reservations, hostPorts, genericResources } = task.spec
+  return task !== undefined && holdsResources(task) ? (task.node ?? '') : ''
+}
+
+/** Whether a task has reservations, host ports or generic resources that another task may need. */
+export function holdsResources({ hasEnded, spec }: TaskView): boolean {
+  const { reservations, hostPorts, genericResources } = spec
   const total = reservations.nanoCpus + reservations.memoryBytes
-  return total + hostPorts.length + genericResources.size === 0 ? '' : (task.node ?? '')
+  return !hasEnded && total + hostPorts.length + genericResources.size > 0
 }

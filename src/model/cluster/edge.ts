@@ -285,6 +285,17 @@ export const usedPortsByService: (edge: CompiledEdge) => ReadonlyMap<string, rea
     return ports
   })
 
+const siteIdsOf = memoize(({ upstreams }: CompiledEdge): ReadonlySet<string> => {
+  const http = upstreams.filter(({ backend }) => backend.protocol === 'http')
+  return new Set(http.flatMap(({ members }) => members.map(({ serviceId }) => serviceId)))
+})
+
+/** Whether the edge sends HTTP requests to a service. */
+export function isSite(catalog: CatalogReader, serviceId: string): boolean {
+  const compiled = compiledEdgeOf(catalog)
+  return compiled !== null && siteIdsOf(compiled).has(serviceId)
+}
+
 /**
  * The ports of one version of a service to which the edge sends traffic now. During a canary, the
  * routes come from the serving version, and a task of the other version gets the routes for which

@@ -261,6 +261,8 @@ export function reduceTask(
     ...(task.IsLost && { IsLost: true }),
     ...(task.Restarts !== undefined && { Restarts: task.Restarts }),
     ...(task.Canary !== undefined && { Canary: task.Canary }),
+    ...(task.OldVersion !== undefined && { OldVersion: task.OldVersion }),
+    ...(task.Linger && { Linger: task.Linger }),
   }
   const ports = { ...(IngressPorts && { IngressPorts }), ...(RoutePorts && { RoutePorts }) }
   return withBody(object, { ...placement, ...ports, ...networkFields(object, catalog) })

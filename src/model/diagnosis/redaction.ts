@@ -24,7 +24,7 @@ const allowedFields = setOf(`
   EndpointSpec Endpoint Ports Protocol PublishMode VirtualIPs NetworkID SpecVersion UpdateStatus
   StartedAt CompletedAt JobStatus JobIteration LastExecution NextExecution ServiceID ServiceName
   NodeID Timestamp ContainerStatus ContainerID PortStatus DesiredState Addresses HostPorts StopCause
-  AssignedAt ResumedAt ClockCorrectedAt SecondaryHost KeyType
+  AssignedAt ResumedAt ClockCorrectedAt SecondaryHost KeyType Linger Until
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust ProxyProtocolTrust PingEntryPoint Failure KeptVolumes Home Services Device Setup
@@ -34,7 +34,7 @@ const allowedFields = setOf(`
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http
   tcp udp action kind upstream key scheme protocol serviceId serviceName options balance
   prefer proxyProtocol listen trust endpoints task hostname address clientAddress closedTargets edgeHost
-  edgeAddresses siteNodes
+  edgeAddresses siteNodes lingering version
   networks subnet gateway ranges range state services aliases vip awaits dnsServers members meta
   gossipAddress controlAddress dataPathAddress secondaryHost
 

@@ -10,7 +10,7 @@ import type {
   OverlayAttachment,
 } from '../containers/container-engine.ts'
 import type { Mount } from '#model/container-spec.ts'
-import type { BaselineRequest, ProbeRequest } from '#model/docker.ts'
+import type { BaselineRequest, DesiredState, ProbeRequest } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultDrainMs } from '#model/labels/ingress-options.ts'
@@ -18,7 +18,14 @@ import type { TaskRecord } from '#model/observed.ts'
 import { formatPortList } from '#model/formats/port-list.ts'
 import { portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
-import { compareTaskStates, hasEnded, type TaskView } from '#model/task.ts'
+import {
+  compareTaskStates,
+  hasEnded,
+  isLingering,
+  isRunnable,
+  maxLingerMs,
+  type TaskView,
+} from '#model/task.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import {
   judgeResponse,
@@ -130,6 +137,8 @@ export class TaskController {
   /** The task as the catalog has it now. */
   #latest: TaskView
   #isHeldBack = false
+  /** The node's own limit on lingering. It applies if the leader does not end that, as without a quorum. */
+  #lingerLimit: 'unset' | 'running' | 'expired' = 'unset'
   /** Ends the pause between two checks of a container that may not be created yet. */
   #wake: (() => void) | null = null
   #isRepublishing = false
@@ -164,7 +173,7 @@ export class TaskController {
     this.#ports = portsOfTask(task.body)
     this.#overlays = task.body.Addresses?.length ? (deps.overlays ?? null) : null
     this.#machine = new TaskMachine({
-      desired: task.desired,
+      desired: this.#desired,
       lastState: task.state,
       targetPorts: this.#ports.targetPorts,
       hasOverlays: this.#overlays !== null,
@@ -241,7 +250,11 @@ export class TaskController {
     this.#checkHome()
     const task = this.#latest
     const hasStarted = compareTaskStates(this.#record?.state ?? task.state, 'starting') >= 0
-    const check = task.isRunnable ? this.#deps.gate.checkStart(task, this.mounts, hasStarted) : null
+    if (isLingering(task) && this.#lingerLimit === 'unset') void this.#limitLinger()
+    const desired = this.#desired
+    const check = isRunnable(desired)
+      ? this.#deps.gate.checkStart(task, this.mounts, hasStarted)
+      : null
     const wasHeldBack = this.#isHeldBack
     this.#isHeldBack = false
     if (check === null || check.kind === 'stop') this.#wanted.abort()
@@ -249,7 +262,7 @@ export class TaskController {
     if (check?.kind === 'wait' && this.#wake === null) {
       this.#step({ kind: 'waiting', reason: check.reason })
     } else if (wasHeldBack && this.#wake === null) this.#step({ kind: 'waiting', reason: '' })
-    const allowed = { stop: 'shutdown', wait: 'ready', ready: task.desired } as const
+    const allowed = { stop: 'shutdown', wait: 'ready', ready: desired } as const
     this.#step({ kind: 'desired', desired: allowed[check?.kind ?? 'ready'] })
     this.#isHeldBack = check?.kind === 'wait'
   }
@@ -338,6 +351,19 @@ export class TaskController {
     this.#creation.abort()
     for (const cancel of this.#timers) cancel()
     this.#timers.clear()
+  }
+
+  /** The desired state for the machine. A lingering task goes on running. */
+  get #desired(): DesiredState {
+    const task = this.#latest
+    return isLingering(task) && this.#lingerLimit !== 'expired' ? 'running' : task.desired
+  }
+
+  async #limitLinger(): Promise<void> {
+    this.#lingerLimit = 'running'
+    await this.#sleep(maxLingerMs)
+    this.#lingerLimit = 'expired'
+    this.checkData()
   }
 
   /**

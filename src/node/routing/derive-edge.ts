@@ -306,6 +306,8 @@ function configOf(
   const services = isMixed
     ? []
     : members.flatMap(({ serviceId, isIdle }) => (isIdle ? [] : serviceId))
+  const hasVersions = tasks.some(({ endpoint }) => endpoint.version !== undefined)
+  const lingering = hasVersions ? lingeringEndpointsOf(upstream, serving) : []
   return {
     key,
     protocol,
@@ -323,7 +325,13 @@ function configOf(
       ...serverEndpoints(upstream, settings, input),
     ],
     ...readinessOf(input.view, services, { protocol, isOpen: open.length > 0 }),
+    ...(lingering.length > 0 && { lingering }),
   }
+}
+
+function lingeringEndpointsOf(upstream: EdgeUpstream, serving: ServingTasks): Endpoint[] {
+  const lingering: ServingTasks = (serviceId) => serving(serviceId, 'lingering')
+  return endpointsOf(upstream, lingering, () => undefined).open
 }
 
 /** Returns the id that a server outside the cluster has in an endpoint, in place of a task id. */

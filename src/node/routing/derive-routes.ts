@@ -42,8 +42,8 @@ import {
 import {
   canBeTransparent,
   controlOf,
-  servingTasksOf,
   targetState,
+  taskGroupsOf,
   type ServingTask,
   type ServingTasks,
 } from './serving-tasks.ts'
@@ -105,9 +105,9 @@ export class RouteDeriver {
       for (const id of this.#refreshSources(input)) services.add(id)
     }
 
-    const serving: ServingTasks = (id) => {
+    const serving: ServingTasks = (id, group = 'runnable') => {
       for (const task of tasksOfService(catalog, id)) this.#serviceOf.set(task.id, id)
-      return servingTasksOf(view, id, healthOf, self)
+      return taskGroupsOf(view, id, healthOf, self)[group]
     }
     this.#updateListeners(input, services, serving)
     this.#internal.update(view, services, serving)

@@ -14,7 +14,7 @@ import {
 } from '#model/observed.ts'
 import { isPortOpen, portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { servingById, type ServiceView } from '#model/service.ts'
-import { taskById, tasksOfService } from '#model/task.ts'
+import { isLingering, taskById, tasksOfService } from '#model/task.ts'
 import { isAsleep, isCanaryTask, trafficStateOf, withdrawnTaskOf } from '#model/traffic/state.ts'
 import { canaryIdOf } from '#model/traffic/figures.ts'
 import { isDown, type NodeHealth } from './node-health.ts'
@@ -72,21 +72,33 @@ export const canBeTransparent = (observed: Observed, node: NodeId, record: TaskR
 
 const hasTargets = ({ targets }: TaskRecord): boolean => Object.keys(targets).length > 0
 
-/** Returns the tasks of a service that may get traffic. */
-export type ServingTasks = (serviceId: string) => readonly ServingTask[]
+/** The tasks of a service that the ingress may dial, each group in the order of their ids. */
+export interface TaskGroups {
+  /** The tasks that get the service's traffic. */
+  readonly runnable: ServingTask[]
+  /** The replaced tasks that get only the repeats of requests for assets. */
+  readonly lingering: ServingTask[]
+}
+
+/** Returns the tasks of a service that may get traffic. The default group is `runnable`. */
+export type ServingTasks = (serviceId: string, group?: keyof TaskGroups) => readonly ServingTask[]
+
+/** Lists the tasks of a service that may get traffic, in the order of their ids. */
+export const servingTasksOf = (...args: Parameters<typeof taskGroupsOf>): ServingTask[] =>
+  taskGroupsOf(...args).runnable
 
 /**
- * Lists the tasks of a service that may get traffic, in the order of their ids.
+ * Lists the tasks of a service that the ingress may dial.
  *
  * @param caller - The node that sends the traffic. Without it, no task is off-site.
  */
-export function servingTasksOf(
+export function taskGroupsOf(
   { catalog, observed }: ClusterView,
   serviceId: string,
   nodeHealth: (node: NodeId) => NodeHealth,
   caller?: NodeId,
-): ServingTask[] {
-  const serving: ServingTask[] = []
+): TaskGroups {
+  const groups: TaskGroups = { runnable: [], lingering: [] }
   const edgeNetwork = edgeNetworkOf(catalog, serviceId)
   const {
     prefersLocal = false,
@@ -101,17 +113,22 @@ export function servingTasksOf(
 
   // A record may be stale. The catalog decides the task's service, node and generation, and
   // whether it should still run.
-  for (const task of tasksOfService(catalog, serviceId)) {
-    const { id, node, generation, slot } = task
+  const dialable = tasksOfService(catalog, serviceId).flatMap((task) => {
+    const { id, node, generation } = task
     const record = taskRecordOf(observed, task)
-    if (node === null || !task.isRunnable || record?.generation !== generation) continue
+    const shouldRun = task.isRunnable || isLingering(task)
+    if (node === null || !shouldRun || record?.generation !== generation) return []
     const takesTraffic = record.serving && !record.draining && hasTargets(record)
-    if (!takesTraffic || id === withdrawn) continue
-    const health = nodeHealth(node)
-    if (isDown(health) || record.isUnconfirmed === true) continue
+    if (!takesTraffic || id === withdrawn) return []
+    return isDown(nodeHealth(node)) || record.isUnconfirmed === true ? [] : { task, node, record }
+  })
+  dialable.sort((left, right) => (left.task.id < right.task.id ? -1 : 1))
+  const hasVersions = dialable.some(({ task }) => task.body.OldVersion !== undefined)
 
-    const preferred = health === 'healthy'
-    serving.push({
+  for (const { task, node, record } of dialable) {
+    const { id, generation, slot } = task
+    const preferred = nodeHealth(node) === 'healthy'
+    groups[task.isRunnable ? 'runnable' : 'lingering'].push({
       endpoint: {
         task: id,
         node,
@@ -121,6 +138,7 @@ export function servingTasksOf(
         ...(slot > 0 && { slot }),
         ...(drainMs !== null && { drainMs }),
         ...(isCanaryTask(task, state.Canary) && { isCanary: true }),
+        ...(hasVersions && { version: { serviceId, index: task.body.OldVersion ?? 0 } }),
       },
       ports: portsOfTask(task.body),
       record,
@@ -129,7 +147,7 @@ export function servingTasksOf(
       prefersLocal,
     })
   }
-  return serving.sort((left, right) => (left.endpoint.task < right.endpoint.task ? -1 : 1))
+  return groups
 }
 
 /**

@@ -67,6 +67,11 @@ export interface EdgeUpstreamConfig {
   /** The tasks, and after them the servers outside the cluster. */
   readonly endpoints: readonly Endpoint[]
   readonly readiness?: UpstreamReadiness
+  /**
+   * The replaced tasks that get only the repeats of requests for scripts; see `Task.Linger`. They have a
+   * list of their own, so that an ingress of 1.1 ignores them.
+   */
+  readonly lingering?: readonly Endpoint[]
   readonly control?: UpstreamControl
 }
 
@@ -187,6 +192,11 @@ export interface Endpoint {
   readonly isOffSite?: boolean
   /** It has the new version of a `TrafficSplit`. */
   readonly isCanary?: boolean
+  /**
+   * The task's version. Present only while an update lets the ingress repeat requests for the service's
+   * scripts. `index` is the task's `OldVersion`, or 0 for the new version.
+   */
+  readonly version?: { readonly serviceId: string; readonly index: number }
   /** The task's slot, for its name in logs. Absent for a task of a global service. */
   readonly slot?: number
   /** The label `mesh.drain` of the task's service, if it is set. */
@@ -276,6 +286,15 @@ export const transparentMark = 0x6d
 export const isTransparent = (options: IngressOptions): boolean =>
   options.protocol === 'tcp' && options.hidesClientAddress !== true
 
+/** Lists the endpoints that the ingress may dial for an upstream, including the lingering tasks. */
+export const allEndpointsOf = ({
+  endpoints,
+  lingering,
+}: {
+  readonly endpoints: readonly Endpoint[]
+  readonly lingering?: readonly Endpoint[] | undefined
+}): readonly Endpoint[] => (lingering === undefined ? endpoints : [...endpoints, ...lingering])
+
 /** Maps the ids of a table's nodes, services and tasks to their names, for logs. */
 export function displayNames(
   table: RouteTable,
@@ -283,12 +302,10 @@ export function displayNames(
 ): ReadonlyMap<string, string> {
   const names = new Map<string, string>([[table.self, localHostname || table.self]])
   for (const { node, hostname } of table.peers) if (hostname) names.set(node, hostname)
-  for (const { serviceId, serviceName, endpoints } of [
-    ...table.listeners,
-    ...(table.edgeUpstreams ?? []),
-  ]) {
+  for (const upstream of [...table.listeners, ...(table.edgeUpstreams ?? [])]) {
+    const { serviceId, serviceName } = upstream
     names.set(serviceId, serviceName)
-    for (const { task, slot, node, server } of endpoints) {
+    for (const { task, slot, node, server } of allEndpointsOf(upstream)) {
       if (server === undefined) names.set(task, `${serviceName}.${slot ?? names.get(node) ?? node}`)
     }
   }

@@ -23,7 +23,7 @@ import type {
 } from '#model/observed.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
 import { serviceByName, type ServiceView } from '#model/service.ts'
-import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
+import { compareTaskStates, isLingering, taskById, tasksOf, type TaskView } from '#model/task.ts'
 import { initialLeaderState, type LeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { reconcile, type FullPassResult } from '#test/support/full-pass.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
@@ -352,7 +352,7 @@ export class FakeCluster {
 const exitCodes: Partial<Record<TaskState, number>> = { complete: 0, shutdown: 0, failed: 1 }
 
 function nextStateOf(task: TaskView): TaskState | null {
-  if (task.hasEnded) return null
+  if (task.hasEnded || isLingering(task)) return null
   if (task.desired === 'running') return 'running'
   return task.desired === 'ready' ? 'ready' : 'shutdown'
 }

@@ -146,6 +146,23 @@ test('a shutdown drains for mesh.drain, then uses the stop signal and grace peri
   assert.equal(fixture.task('t1')?.state, 'shutdown')
 })
 
+test('a lingering task serves until the leader removes the mark, and at most for 30 s', async () => {
+  const fixture = await startAgent()
+  const Linger = { Until: '2100-01-01T00:00:00Z', SpecVersion: 2 }
+  const isDraining = (): unknown[] => ['t1', 't2'].map((id) => fixture.task(id)?.draining)
+  for (const id of ['t1', 't2']) {
+    await fixture.assign(id)
+    await fixture.assign(id, { DesiredState: 'shutdown', Linger })
+  }
+  await fixture.clock.run(29_000)
+  assert.deepEqual([isDraining(), fixture.task('t1')?.serving], [[false, false], true])
+
+  await fixture.assign('t1', { DesiredState: 'shutdown' })
+  assert.deepEqual(isDraining(), [true, false])
+  await fixture.clock.run(1100)
+  assert.deepEqual(isDraining(), [true, true])
+})
+
 test('stops a task although the ingress never confirms the drain', async () => {
   const fixture = await startAgent()
   await fixture.assign('t1')
