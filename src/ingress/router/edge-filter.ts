@@ -191,6 +191,11 @@ export class EdgeFilter {
     return false
   }
 
+  /** Keeps a response of `task` from moving the client's session to that task. */
+  omitStickyCookie(task: string): void {
+    this.#stickyTask = task
+  }
+
   /** Returns the head to send for a response of `task`. It is valid until the next call. */
   editHead(head: ResponseHead, task: string): ResponseHead {
     const cookie = task === this.#stickyTask ? undefined : this.#action?.stickyCookie

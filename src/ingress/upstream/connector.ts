@@ -295,7 +295,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     if (pooled !== null) return this.onOpen(pooled)
 
     this.#sinceMs ??= this.#deps.clock.monotonicMs()
-    const cancel = this.#handler.dial(endpoint, this.#buildDialRequest(endpoint, upstream), this)
+    const cancel = this.#handler.dial(endpoint, this.buildDialRequest(endpoint, upstream), this)
     // The dial may already have a result, and then there is nothing to cancel.
     if (!this.isConnecting || this.endpoint !== endpoint || this.#cancelDial !== null) return
     this.#cancelDial = cancel
@@ -312,7 +312,8 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     this.attempt = new CanaryAttempt(stats, isCanary === true, client, this.#deps.clock)
   }
 
-  #buildDialRequest(endpoint: Endpoint, upstream: Upstream): DialRequest {
+  /** Returns what a dial of `endpoint` needs for this client. */
+  buildDialRequest(endpoint: Endpoint, upstream: Upstream): DialRequest {
     const { protocol, options, isEdge } = upstream
     const { task, generation, targetPort, proxyProtocol = options.proxyProtocol } = endpoint
     const client = showsClient(upstream, endpoint) ? this.#client.remoteAddress : unusedAddress
@@ -458,7 +459,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
 }
 
 /** Whether the task learns the client's address from the connection's source or its PROXY header. */
-const showsClient = ({ isTransparent, options }: Upstream, endpoint: Endpoint): boolean =>
+export const showsClient = ({ isTransparent, options }: Upstream, endpoint: Endpoint): boolean =>
   isTransparent || (endpoint.proxyProtocol ?? options.proxyProtocol) !== 'none'
 
 /**

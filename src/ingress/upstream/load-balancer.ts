@@ -2,7 +2,7 @@ import { hash32 } from '#mesh/base/hash.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { HostPicker, type HostCosts } from '../balancing/host-picker.ts'
 import type { HostFailure } from '../balancing/outlier-detector.ts'
-import type { Endpoint } from '#wire/tables/route-table.ts'
+import { allEndpointsOf, type Endpoint } from '#wire/tables/route-table.ts'
 import type { Dialer } from './dialer.ts'
 import type { Route, RouteIndex } from './route-index.ts'
 
@@ -67,6 +67,31 @@ export class LoadBalancer {
     // A retry goes to the stable version.
     const isCanary = isSelected && excluded.size === 0
     return pickOf(isCanary) ?? pickOf(!isCanary)
+  }
+
+  /**
+   * Picks a host of the same service as `first`, but of another version. It may be a lingering task.
+   *
+   * @returns Null if no such host is eligible, or if the upstream has a canary.
+   */
+  pickOtherVersion({ upstream, options }: Route, first: Endpoint, source: string): Endpoint | null {
+    const { routes, dialer } = this.#deps
+    const self = routes.table?.self
+    if (self === undefined || upstream.control?.split !== undefined) return null
+
+    // A pause or a rollback may have changed the versions since `first` was picked.
+    const endpoints = allEndpointsOf(upstream)
+    const own = (endpoints.find(({ task }) => task === first.task) ?? first).version
+    if (own === undefined) return null
+
+    this.#picker.begin(self, options, upstream.hasSites)
+    for (const endpoint of endpoints) {
+      const { task, version } = endpoint
+      if (version?.serviceId !== own.serviceId || version.index === own.index) continue
+      if (routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
+      this.#picker.offer(endpoint, this.#stats.ejectionOf?.(task) ?? null)
+    }
+    return this.#picker.pick(source, upstream.pickSequence)
   }
 
   /** Returns the bucket of a client that has none. With `source-hash`, an address keeps its version. */

@@ -7,6 +7,7 @@ import { hash32 } from '#mesh/base/hash.ts'
 import { ipv4ToNumber } from '#mesh/base/ipv4.ts'
 import { parseAddress, type Address, type TransparentSource } from '#platform/io/loop.ts'
 import {
+  allEndpointsOf,
   isTransparent,
   type EdgeUpstreamConfig,
   type Endpoint,
@@ -85,6 +86,10 @@ export class Upstream implements ListenerKey {
   endpoints: readonly Endpoint[] = []
   readiness: UpstreamReadiness | undefined
   readonly waitPeriod = new WaitPeriod()
+  /** See `EdgeUpstreamConfig.lingering`. They are no hosts for `LoadBalancer.pick`. */
+  lingering: readonly Endpoint[] | undefined
+  /** An update is in progress, so the request for a missing asset may be repeated on another version. */
+  hasVersions = false
   control: UpstreamControl | undefined
   /** Some of its endpoints are servers outside the cluster. */
   hasServers = false
@@ -117,10 +122,12 @@ export class Upstream implements ListenerKey {
     this.endpoints = config.endpoints
     this.hasSites = config.endpoints.some(({ isOffSite }) => isOffSite)
     this.readiness = config.readiness
+    this.hasVersions = config.endpoints.some(({ version }) => version !== undefined)
     this.control = config.control
     this.seriesId = this.isEdge ? edgeUpstreamKey(config) : this.key
     if ('scheme' in config) {
       this.scheme = config.scheme
+      this.lingering = config.lingering
       this.verification = config.verification
       this.serverName = config.serverName
       this.hasServers = config.endpoints.at(-1)?.server !== undefined
@@ -358,8 +365,8 @@ export class RouteIndex {
   #nodeOf(task: string): string | undefined {
     if (this.#nodeByTask === null) {
       this.#nodeByTask = new Map()
-      for (const { endpoints } of this.#upstreams.values()) {
-        for (const endpoint of endpoints) this.#nodeByTask.set(endpoint.task, endpoint.node)
+      for (const upstream of this.#upstreams.values()) {
+        for (const { task, node } of allEndpointsOf(upstream)) this.#nodeByTask.set(task, node)
       }
     }
     return this.#nodeByTask.get(task)

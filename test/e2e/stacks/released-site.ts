@@ -74,6 +74,11 @@ export class ReleasedSite {
     return { ...(await result), visits, answers: [...new Set(visits.map(({ answer }) => answer))] }
   }
 
+  /** Requests a path through the next node, and returns the answer. */
+  async get(path: string): Promise<string> {
+    return (await this.#visit(path)).answer
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     const [n1] = this.#fixture.machines
     await ok(n1, 'stack', 'rm', 'released')
@@ -88,13 +93,13 @@ export class ReleasedSite {
   }
 
   /** Sends one request on a new connection, to each node in turn. */
-  async #visit(): Promise<SiteVisit> {
+  async #visit(path = '/'): Promise<SiteVisit> {
     const { machines } = this.#fixture
     const atMs = performance.now()
     const answer = await this.#fixture
       .connect(machines[this.#requests++ % machines.length] ?? machines[0], httpsPort)
       .then(startTls)
-      .then((socket) => getOver(socket, { host: releasedHost }, timeoutMs))
+      .then((socket) => getOver(socket, { host: releasedHost }, timeoutMs, path))
       .then(({ status, body }) => (status === 200 ? body.trim() : `status ${status}`), String)
     return { atMs, durationMs: performance.now() - atMs, answer }
   }

@@ -12,7 +12,12 @@ import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { asleepReplyOf } from '../../router/ignored-requests.ts'
 import { phases, type RequestTrace } from '../../tap/request-trace.ts'
 import { isDialTimeout } from '../../upstream/connect-timeout.ts'
-import { Connector, type ConnectFailure, type ConnectorHandler } from '../../upstream/connector.ts'
+import {
+  Connector,
+  showsClient,
+  type ConnectFailure,
+  type ConnectorHandler,
+} from '../../upstream/connector.ts'
 import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
 import type { RequestListener, Route } from '../../upstream/route-index.ts'
 import {
@@ -20,7 +25,7 @@ import {
   hasBufferedBody,
   type BufferingDeps,
 } from '../buffering/buffered-request.ts'
-import { BufferedResponse, type BufferedResponseHandler } from '../buffering/buffered-response.ts'
+import { BufferedResponse } from '../buffering/buffered-response.ts'
 import type { SpoolFault } from '../buffering/spooled-body.ts'
 import { hasConnectionAuth } from '../message/client-affinity.ts'
 import type { EdgeRequest } from '../message/edge-request.ts'
@@ -47,15 +52,18 @@ import {
 import type {
   DownstreamStream,
   EncodedHead,
+  ResponseHandler,
   StreamResetReason,
   UpstreamStream,
 } from '../message/streams.ts'
 import { admitRequest } from './admission.ts'
+import { AssetRepeat, isAssetRequest, type AssetRepeatHandler } from './asset-repeat.ts'
 import type { ConnectionPool } from './connection-pool.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 import { OutcomeReader } from './outcome-reader.ts'
+import type { FoundRepeat, RepeatTarget } from './repeat-attempt.ts'
 import { RequestRecord } from './request-record.ts'
 import { ResponseDrain } from './response-drain.ts'
 import { RetryBuffer } from './retry-buffer.ts'
@@ -77,7 +85,7 @@ const maxQueuedInterims = 64
  * A downstream stream reuses its exchange for each request, so that a request does not allocate.
  */
 export class Exchange
-  implements BufferedResponseHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
+  implements AssetRepeatHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
 {
   readonly isRequest = true
   readonly permit: Permit
@@ -108,6 +116,8 @@ export class Exchange
    */
   #outcome: OutcomeReader | null = null
   #wantsPage = false
+  /** Receives the response first. Null unless the request is for an asset, during an update. */
+  #repeat: AssetRepeat | null = null
   #stream: UpstreamStream | null = null
   /** The request head, encoded for the upstream. Null unless a request is in flight. */
   #head: EncodedHead | null = null
@@ -261,6 +271,7 @@ export class Exchange
       isRepeatable && (head.isIdempotent || this.#upstreamScheme !== 'http')
     this.#attempts = 1
     this.#interims = 0
+    if (this.#route.upstream.hasVersions) this.#prepareRepeat(head)
     this.#connect()
   }
 
@@ -475,10 +486,11 @@ export class Exchange
     this.#record.host.counters.requests += 1
     const authority = this.#connector.endpoint?.server?.authority
     if (authority !== undefined) this.#head.setHost(authority)
+    const handler = this.#repeat ?? this
     if (this.#buffering !== null) {
-      this.#download = new BufferedResponse(stream, this.#buffering, this)
+      this.#download = new BufferedResponse(stream, this.#buffering, handler)
     }
-    stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this.#download ?? this)
+    stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this.#download ?? handler)
     this.#upload?.sendTo(stream)
     for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
     // This forwards buffered body data together with the head. It may also end the request.
@@ -531,9 +543,7 @@ export class Exchange
   onResponseData(slab: Slab, body: BodyData): void {
     this.#record.responseBytes = body.dataBytes
     this.#outcome?.onData(this.#context.deps.loop.bytesOf(slab), body)
-    if (!(this.#edge ?? this.#downstream).sendData(slab, body)) {
-      ;(this.#download ?? this.#stream)?.pause()
-    }
+    if (!(this.#edge ?? this.#downstream).sendData(slab, body)) this.pauseResponse()
     this.#downstream.restartTimeout()
   }
 
@@ -609,6 +619,60 @@ export class Exchange
       this.#connector.attempt?.fail()
       this.#reject(reply)
     }
+  }
+
+  // Called by the repeat of a request for an asset.
+
+  pickRepeatTarget(): RepeatTarget | null {
+    const route = this.#route
+    const first = this.#connector.endpoint
+    const head = this.#head
+    const upstream = this.#upstream
+    const endpoint = first && upstream.balancer.pickOtherVersion(route, first, this.#clientAddress)
+    if (endpoint === null || head === null) return null
+
+    const request = this.#connector.buildDialRequest(endpoint, route.upstream)
+    const owner = showsClient(route.upstream, endpoint) ? this.#downstream.peer.affinity : null
+    const { maxHeadBytes } = this.#listener.options
+    return { endpoint, request, scheme: this.#upstreamScheme, upstream, owner, head, maxHeadBytes }
+  }
+
+  adoptRepeat({ endpoint, host, pool, stream }: FoundRepeat): ResponseHandler {
+    this.#upstream.recordRepeat(this.#requireHost(), this.#record.elapsedMs)
+    this.#record.recordRetry()
+    this.trace?.retry()
+    this.#stream?.reset()
+    this.#download?.close()
+    this.releaseHost()
+
+    this.#host = this.#record.host = host
+    this.#record.endpoint = endpoint
+    this.#pool = pool
+    this.#stream = stream
+    this.trace?.connectTo(endpoint)
+    this.#edge?.omitStickyCookie(host.task)
+    this.#download = this.#buffering && new BufferedResponse(stream, this.#buffering, this)
+    return this.#download ?? this
+  }
+
+  pauseResponse(): void {
+    ;(this.#download ?? this.#stream)?.pause()
+  }
+
+  resumeResponse(): void {
+    if (!this.#downstream.isSendBlocked) this.onDownstreamDrained()
+  }
+
+  releaseResponse(): void {
+    this.onResponseBuffered()
+    this.#download?.close()
+    this.#download = null
+  }
+
+  /** A subrequest, which has no port, is not repeated: a 200 would let a client pass a login. */
+  #prepareRepeat(head: RequestHead): void {
+    const mayRepeat = this.#listener.port !== 0 && !this.#isBound && isAssetRequest(head)
+    if (mayRepeat) this.#repeat = new AssetRepeat(this, this.#context)
   }
 
   /** Resolves the route and resets the state. `head` is null if the request has no valid head. */
@@ -731,6 +795,7 @@ export class Exchange
   get #waitState(): WaitState {
     const { isSendBlocked, isHalfClosed, requestBody } = this.#downstream
     if (this.#upload?.isCollecting === true) return 'request-body'
+    if (this.#repeat?.isHolding === true) return 'connect'
     // A buffered or compressed response can outlast the task's stream.
     const hasOutput = this.#hasResponded && (this.#download !== null || isSendBlocked)
     if (this.#stream === null && !hasOutput) return 'connect'
@@ -824,6 +889,8 @@ export class Exchange
   #finish(): void {
     if (this.#buffering !== null) this.#closeBuffers()
     if (this.#head === null) return
+    this.#repeat?.close()
+    this.#repeat = null
     this.#head.release()
     this.#head = null
     this.#isUpstreamBlocked = false

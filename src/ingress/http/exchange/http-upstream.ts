@@ -179,6 +179,14 @@ export class HttpUpstream implements HostStats {
     }
   }
 
+  /** Counts a 404 that the 200 of another version replaces. Only its host shows the 404. */
+  recordRepeat(host: UpstreamHost, latencyMs: number): void {
+    host.counters.recordResponse(404, latencyMs)
+    host.outlierDetector.recordSuccess()
+    host.counters.retries += 1
+    this.counters.retries += 1
+  }
+
   /** Reports a failure to outlier detection, and counts the ejection if it causes one. */
   recordHostFailure(host: UpstreamHost, failure: HostFailure): void {
     if (!host.outlierDetector.recordFailure(this.#nowMs(), failure)) return
@@ -196,7 +204,7 @@ export class HttpUpstream implements HostStats {
     this.recordHostFailure(host, 'refusal')
   }
 
-  /** Closes the idle connections of tasks that are draining, removed or replaced. */
+  /** Closes the idle connections of tasks that are draining, lingering, removed or replaced. */
   updateHosts(): void {
     const endpoints = this.#routes.upstream(this.key)?.endpoints ?? []
     const byTask = new Map(endpoints.map((endpoint) => [endpoint.task, endpoint]))

@@ -1,7 +1,7 @@
 // Encodes request heads in HTTP/1.1 for a task, and keeps them for retries.
 import { copyFilled, copyOf, type ByteBuffer } from '#platform/io/byte-buffer.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
-import { ascii, cr, lf, slash, space } from '../message/char-classes.ts'
+import { ascii, cr, latin1, lf, slash, space } from '../message/char-classes.ts'
 import type { DownstreamPeer, ForwardingInfo } from '../message/forwarding.ts'
 import { field } from '../message/known-headers.ts'
 import type { HeaderFields, RequestHead } from '../message/message.ts'
@@ -195,6 +195,13 @@ class SavedHead implements EncodedHead {
     const from = bytes.indexOf(space, bytes.indexOf(lf)) + 1
     const rest = bytes.subarray(bytes.indexOf(cr, from), this.length)
     this.bytes = Buffer.concat([bytes.subarray(0, from), ascii(authority), rest])
+    this.length = this.bytes.length
+  }
+
+  removeFields(names: readonly string[]): void {
+    const lines = latin1(this.bytes, 0, this.length).split('\r\n')
+    const kept = lines.filter((line) => !names.includes(line.split(':', 1)[0]?.toLowerCase() ?? ''))
+    this.bytes = Buffer.from(kept.join('\r\n'), 'latin1')
     this.length = this.bytes.length
   }
 

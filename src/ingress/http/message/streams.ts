@@ -96,6 +96,8 @@ export interface EncodedHead extends ByteBuffer {
   readonly upgrade: string
   /** Replaces the value of Host. It allocates. */
   setHost(authority: string): void
+  /** Removes the fields with these names, which are in lower case. It allocates. */
+  removeFields(names: readonly string[]): void
   /** Frees the memory of a large head, which is no longer sent. */
   discard(): void
   /** Returns the head to its pool. */

@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
+import { repeatTimeoutMs } from '#ingress/http/exchange/repeat-attempt.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { get, RawTask, sendRaw, statusOf } from './raw-task.ts'
 import { TestHttpListener } from './test-listener.ts'
 
 const refusing = '127.0.0.1:1'
@@ -61,4 +63,19 @@ test('a timeout does not explain the failure of a task that has accepted', async
   proxy.route({ a: closing, b: closing })
   proxy.dialFailures.push('timed-out')
   assert.match(await errorOfRequest(), /^502 the task closed the connection/)
+})
+
+test('a 404 stands if its repeat on the other version gets no answer in time', async () => {
+  const missing = await RawTask.serve(proxy, 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n')
+  const silent = await RawTask.serve(proxy, () => {})
+  proxy.versions.set('a', 0).set('b', 1)
+  // The first request goes to `a`. The response timeout must not turn its 404 into a 504.
+  const options = { balance: 'round-robin', responseTimeoutMs: 1000 } as const
+  proxy.route({ a: missing.address, b: silent.address }, options)
+
+  const response = sendRaw(proxy, get('GET /app.js HTTP/1.1'))
+  await eventually(() => assert.equal(silent.requests, 1))
+  clock.advance(repeatTimeoutMs)
+  assert.equal(statusOf(await response), 404)
+  assert.ok([...proxy.upstream.hosts].every(({ counters }) => counters.inFlight === 0))
 })

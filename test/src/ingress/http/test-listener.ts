@@ -57,6 +57,8 @@ export class TestHttpListener {
   readonly dialFailures: CloseCause[] = []
   /** The node of each task that does not count as local, and the nodes that do not respond. */
   readonly nodes = new Map<string, NodeId>()
+  /** The version of each task during an update, as in `Endpoint.version`. */
+  readonly versions = new Map<string, number>()
   readonly silentNodes = new Set<NodeId>()
   /** The tasks whose address does not answer a dial. */
   readonly silentTasks = new Set<string>()
@@ -162,6 +164,9 @@ export class TestHttpListener {
             targetPort: 80,
             preferred: true,
             ...(this.#canaryTasks.includes(task) && { isCanary: true }),
+            ...(this.versions.has(task) && {
+              version: { serviceId: 'svc1', index: this.versions.get(task) ?? 0 },
+            }),
           })),
           ...(this.readiness && { readiness: this.readiness }),
           ...(this.#control && { control: this.#control }),
