@@ -19,6 +19,7 @@ import { maxObservedSwarmServices } from '#model/cluster/swarm-import.ts'
 import {
   clusterPortKinds,
   engineDefects,
+  maxObservedImageVolumes,
   processNames,
   routingFaultKinds,
   type Examination,
@@ -127,6 +128,10 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
       freeInodes: z.number().nullable(),
     }),
   ),
+  imageVolumes: z
+    .array(z.object({ task: word('TASK'), path: record, hasFiles: z.boolean() }))
+    .max(maxObservedImageVolumes)
+    .optional(),
   standalone: z.object({ error, detached: z.array(containerName).max(32) }).optional(),
   swarmServices: z
     .array(

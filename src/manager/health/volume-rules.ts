@@ -1,4 +1,6 @@
-// The rules for kept volumes, and for their moves and restores.
+// The rules for kept volumes, for their moves and restores, and for the volumes that images declare.
+import { quote } from '#mesh/base/mesh-error.ts'
+import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
@@ -7,6 +9,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
+import { howToKeep, isCachePath } from '#model/volumes/image-volumes.ts'
 import { membersOf } from '#model/volumes/members.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import { findImmovable, groupOf } from '#model/volumes/transfer-groups.ts'
@@ -16,7 +19,7 @@ import { describeWait, findVolumeProblem } from '../homes/locate.ts'
 import { describeLostHome } from '../homes/lost-home.ts'
 import { scratchTransferPass } from '../orchestrator/dry-run/dry-run.ts'
 import { pickDestination } from '../transfers/destination.ts'
-import { gapOf, type DoctorCheck } from './check.ts'
+import { distinct, gapOf, type DoctorCheck } from './check.ts'
 import { undecided, type Condition, type HealthFacts, type Verdict } from './condition.ts'
 
 const keptVolumes = (view: ClusterView): VolumeReport[] =>
@@ -26,7 +29,8 @@ const keptVolumes = (view: ClusterView): VolumeReport[] =>
 export const volumesCheck: DoctorCheck = {
   name: 'volumes',
   needsManager: true,
-  findings({ view, nowMs }) {
+  findings(examination) {
+    const { view, nowMs } = examination
     const kept = keptVolumes(view)
 
     // The volumes that wait for one node share a finding.
@@ -49,22 +53,74 @@ export const volumesCheck: DoctorCheck = {
       })),
     )
     const crowded = servicesOf(view.catalog).flatMap((service) => membersOnOneNode(view, service))
-    return [...lostHomes, ...problems, ...checkTransfers(kept, nowMs), ...crowded].map(
+    const unkept = filesInImageVolumes(examination)
+    return [...lostHomes, ...problems, ...checkTransfers(kept, nowMs), ...crowded, ...unkept].map(
       (finding) => ({
         ...finding,
         followsOutage: finding.severity === 'error',
       }),
     )
   },
-  gaps({ view, nodes }) {
+  gaps(examination) {
+    const { view, nodes } = examination
     const silent = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
     const away = keptVolumes(view).flatMap(({ Name, Home }) => (silent.includes(Home) ? Name : []))
-    return gapOf('', away, 'its home was not checked')
+    const unread = imageVolumesOf(examination).filter(({ hasFiles }) => hasFiles === undefined)
+    return [
+      ...gapOf('', away, 'its home was not checked'),
+      ...gapOf("the image's VOLUME of", distinct(unread, 'name'), 'its node did not read it'),
+    ]
   },
-  summary({ view }) {
-    const { length } = keptVolumes(view)
-    return length > 0 ? countOf(length, 'kept volume') : { skipped: 'there is no kept volume' }
+  summary(examination) {
+    const kept = keptVolumes(examination.view).length
+    const ofImages = imageVolumesOf(examination).length
+    const counts = [
+      ...(kept > 0 ? [countOf(kept, 'kept volume')] : []),
+      ...(ofImages > 0 ? [countOf(ofImages, 'anonymous volume')] : []),
+    ]
+    return counts.length > 0 ? counts.join(', ') : { skipped: 'there is no kept volume' }
   },
+}
+
+/**
+ * Lists the volumes that running tasks have only because of their images, without the caches. `hasFiles`
+ * is undefined unless the task's own node has read the volume.
+ */
+function imageVolumesOf(examination: Examination) {
+  const { catalog } = examination.view
+  const declared = servicesOf(catalog).flatMap(({ id, name, labels }) =>
+    tasksOfService(catalog, id)
+      .filter(({ isRunnable, state }) => isRunnable && state === 'running')
+      .flatMap((task) =>
+        (task.body.ImageVolumes ?? []).map((path) => ({ name, labels, task, path })),
+      )
+      .filter(({ path }) => !isCachePath(labels, path)),
+  )
+  if (declared.length === 0) return []
+
+  const nodes = new Map(observedNodes(examination).map((node) => [node.id, node]))
+  return declared.map(({ name, labels, task, path }) => {
+    const node = nodes.get(task.node ?? '')
+    const seen = node?.observation.imageVolumes?.find(
+      (it) => it.task === task.id && it.path === path,
+    )
+    return { name, labels, path, node: node?.name ?? '', hasFiles: seen?.hasFiles }
+  })
+}
+
+/** Warns once for each service and folder whose files the next task would lack. */
+function filesInImageVolumes(examination: Examination): Finding[] {
+  const filled = imageVolumesOf(examination).filter(({ hasFiles }) => hasFiles)
+  const groups = Map.groupBy(filled, ({ name, path }) => `${name} ${path}`)
+  return [...groups.values()].flatMap((group) =>
+    group.slice(0, 1).map(({ name, labels, path }): Finding => ({
+      severity: 'warning',
+      nodes: distinct(group, 'node'),
+      what: `${name} has files in ${quote(path)} that its next task will not have`,
+      why: 'its image declares a VOLUME there, and the service mounts no volume at that path',
+      hint: `save the files first, because a new mount replaces the task; then ${howToKeep(name, labels, path)}`,
+    })),
+  )
 }
 
 /**

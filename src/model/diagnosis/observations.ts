@@ -214,6 +214,17 @@ export interface StandaloneObservation {
   readonly detached: readonly string[]
 }
 
+/** An anonymous volume that a running task has, because its image declares a `VOLUME` at `path`. */
+export interface ImageVolumeObservation {
+  /** The task's id. */
+  readonly task: string
+  readonly path: string
+  readonly hasFiles: boolean
+}
+
+/** Most such volumes that a node reports. */
+export const maxObservedImageVolumes = 1024
+
 /** Everything that one node observes. */
 export interface NodeObservation {
   /** The longest pause of the daemon during the probes or just before them. */
@@ -250,6 +261,8 @@ export interface NodeObservation {
   /** What its firewall does with the ports of the ingress. Null after a timeout. */
   readonly filteredPorts: readonly FilteredPort[] | null
   readonly disks: readonly DiskObservation[]
+  /** The volumes of images that the node could read. Absent from a node of 1.1. */
+  readonly imageVolumes?: readonly ImageVolumeObservation[] | undefined
   readonly standalone?: StandaloneObservation | undefined
   /** Why its last cleanup of unused images failed. */
   readonly cleanupError?: string | undefined

@@ -25,6 +25,7 @@ import { dataRootOf } from '../containers/docker/docker-client.ts'
 import { hasLostRules, type EngineLists } from './engine-rules.ts'
 import { observeFilteredPorts } from './filtered-ports.ts'
 import { probeHostPorts } from './host-port-probes.ts'
+import { probeImageVolumes } from './image-volume-probes.ts'
 import { probeMtu } from './mtu-probes.ts'
 import type { ObservedParts } from './node-parts.ts'
 import { observeFirewall } from './observe-firewall.ts'
@@ -58,6 +59,7 @@ export async function observeNode(
   const swarmServices = parts.node.role === 'manager' ? observeSwarm(parts) : undefined
   const programs = probeProtections()
   const refusingTargets = probeRouteTargets(parts)
+  const imageVolumes = probeImageVolumes(parts)
   const filteredPorts = withTimeout(
     parts.clock,
     firewallTimeoutMs,
@@ -101,6 +103,7 @@ export async function observeNode(
     routingFaults,
     programs: await programs,
     refusingTargets: await refusingTargets,
+    imageVolumes: await imageVolumes,
     gatewayErrors: observeGatewayErrors(parts),
     swarmServices: await swarmServices,
     load: parts.load?.(),

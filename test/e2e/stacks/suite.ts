@@ -1,7 +1,9 @@
 import type { ScenarioSuite } from '../engines/run-scenarios.ts'
+import { scriptsOfBothVersions } from './asset-scenario.ts'
 import { buildScenarios } from './build-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
+import { imageVolumes } from './image-volume-scenario.ts'
 import { movedProject } from './moved-project-scenario.ts'
 import { brokenReleases } from './release-scenario.ts'
 import { restartsWait } from './restart-scenario.ts'
@@ -12,13 +14,22 @@ import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
-  groups: { 'the edge': [...edgeScenarios, brokenReleases, restartsWait, movedProject] },
+  groups: {
+    'the edge': [
+      ...edgeScenarios,
+      brokenReleases,
+      scriptsOfBothVersions,
+      restartsWait,
+      movedProject,
+    ],
+  },
   concurrent: [
     ...stackScenarios,
     ...buildScenarios,
     ...jobScenarios,
     ...secretScenarios,
     ...socketScenarios,
+    imageVolumes,
   ],
   exclusive: [
     ...databaseScenarios,

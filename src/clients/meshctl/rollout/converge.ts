@@ -35,6 +35,7 @@ export async function converge(
   }).finally(() => view.end())
 
   if (!hasEnded) throw view.interruptError()
+  for (const warning of wait.volumeWarnings) session.io.err(`warning: ${warning}\n`)
   await throwIfFailed(session.io, [wait], routes)
   await printDisruptions(session, [wait], options)
   await view.printOutcome()

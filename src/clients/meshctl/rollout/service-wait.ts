@@ -14,6 +14,7 @@ import {
   type Convergence,
   type ServiceChange,
 } from './convergence.ts'
+import { imageVolumeWarnings } from './image-volume-warnings.ts'
 import { ReleaseWatch, replacedError } from './release-watch.ts'
 import type { RouteWatch } from './route-watch.ts'
 import { WaitTimer, type WaitOptions } from './wait.ts'
@@ -111,6 +112,13 @@ export class ServiceWait {
     if (isDeploy) return true
     const keepsRoutes = change === 'scale' || change === 'none'
     return !keepsRoutes && this.state?.job === undefined && !this.needsNextPromotion
+  }
+
+  /** The warnings about the folders that a successful create or update leaves without a named volume. */
+  get volumeWarnings(): string[] {
+    const { state, failure } = this
+    if (state === null || failure !== null || this.goal.change !== 'update') return []
+    return imageVolumeWarnings(state.service, state.tasks)
   }
 
   /** Takes the result of one poll. */

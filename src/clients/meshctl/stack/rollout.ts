@@ -129,6 +129,7 @@ class Rollout {
     if (!hasEnded) throw this.#interrupted(entries)
 
     await this.#printRouteWarnings()
+    for (const wait of waitsOf(entries)) for (const it of wait.volumeWarnings) this.#view.warn(it)
     this.#view.end()
     // The failure of a service that others need only optionally still fails the command.
     const waits = waitsOf(entries)

@@ -8,12 +8,11 @@ import {
   needsInclusion,
 } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
-import { cleanPath } from '#model/formats/posix-path.ts'
 import { backupLabel, backupSettingsOf } from '#model/labels/backup-labels.ts'
-import { readLabel } from '#model/labels/service-labels.ts'
 import type { SkippedMount } from '#model/responses/backups.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
+import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { classifyMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
@@ -57,11 +56,8 @@ export function skippedMountsOf(
 const howToExclude = (target: string): string =>
   `if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=none for the whole service`
 
-function isExcluded({ labels }: ServiceView, target: string): boolean {
-  const cached = readLabel(labels, 'mesh.volume.cache') ?? []
-  if (backupSettingsOf(labels).isOff || cached === 'all') return true
-  return cached.map(cleanPath).includes(cleanPath(target))
-}
+const isExcluded = ({ labels }: ServiceView, target: string): boolean =>
+  backupSettingsOf(labels).isOff || isCachePath(labels, target)
 
 /**
  * Lists the paths at which a service's image declares a `VOLUME`, as the nodes have reported for

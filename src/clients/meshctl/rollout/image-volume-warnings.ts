@@ -1,0 +1,29 @@
+// Warns of the folders that an image declares with `VOLUME`. Only the node of a task knows them.
+import { quote } from '#mesh/base/mesh-error.ts'
+import type { ApiService, ApiTask } from '#model/responses/objects.ts'
+import { howToKeep, isCachePath } from '#model/volumes/image-volumes.ts'
+
+/**
+ * Returns a warning for each `VOLUME` that the service has since its current spec: after its first deploy,
+ * or after a new image has added the folder. Later deploys stay quiet, and `doctor` takes over.
+ *
+ * @param tasks - All tasks of the service, including its history.
+ */
+export function imageVolumeWarnings(
+  { Spec: { Name, Labels = {} }, SpecVersion }: ApiService,
+  tasks: readonly ApiTask[],
+): string[] {
+  const current = tasks.filter((task) => task.SpecVersion.Index === SpecVersion.Index)
+  // A version that never ran has failed its deploy, which then gave no warning.
+  const earlier = tasks.filter((task) => task.RunningAt !== undefined && !current.includes(task))
+
+  return [...pathsOf(current).difference(pathsOf(earlier))]
+    .filter((path) => !isCachePath(Labels, path))
+    .map(
+      (path) =>
+        `${Name}: its image declares a VOLUME at ${quote(path)}, so every new task starts without the files there; to keep them, ${howToKeep(Name, Labels, path)}`,
+    )
+}
+
+const pathsOf = (tasks: readonly ApiTask[]): Set<string> =>
+  new Set(tasks.flatMap(({ ImageVolumes = [] }) => ImageVolumes))
