@@ -100,6 +100,8 @@ const probesPerListing = 10
 /** Longest wait for the response to a probe. An application may load its code at the first request. */
 const requestTimeoutMs = 30_000
 const drainMarginMs = 5_000
+/** Shortest drain after a task has lingered, in which the last repeated requests end. */
+const minDrainAfterLingerMs = 2_000
 /** Delay before a request is repeated. Retries continue for as long as the task exists. */
 const retryMs = 2_000
 /** After this time in `start`, the task's message reports the delay. */
@@ -137,8 +139,9 @@ export class TaskController {
   /** The task as the catalog has it now. */
   #latest: TaskView
   #isHeldBack = false
-  /** The node's own limit on lingering. It applies if the leader does not end that, as without a quorum. */
-  #lingerLimit: 'unset' | 'running' | 'expired' = 'unset'
+  /** The monotonic time at which the task began to linger, or null. */
+  #lingersSinceMs: number | null = null
+  #hasLingerExpired = false
   /** Ends the pause between two checks of a container that may not be created yet. */
   #wake: (() => void) | null = null
   #isRepublishing = false
@@ -250,7 +253,7 @@ export class TaskController {
     this.#checkHome()
     const task = this.#latest
     const hasStarted = compareTaskStates(this.#record?.state ?? task.state, 'starting') >= 0
-    if (isLingering(task) && this.#lingerLimit === 'unset') void this.#limitLinger()
+    if (isLingering(task) && this.#lingersSinceMs === null) void this.#limitLinger()
     const desired = this.#desired
     const check = isRunnable(desired)
       ? this.#deps.gate.checkStart(task, this.mounts, hasStarted)
@@ -356,14 +359,23 @@ export class TaskController {
   /** The desired state for the machine. A lingering task goes on running. */
   get #desired(): DesiredState {
     const task = this.#latest
-    return isLingering(task) && this.#lingerLimit !== 'expired' ? 'running' : task.desired
+    return isLingering(task) && !this.#hasLingerExpired ? 'running' : task.desired
   }
 
+  /** Ends the lingering if the leader does not, for example without a quorum. */
   async #limitLinger(): Promise<void> {
-    this.#lingerLimit = 'running'
+    this.#lingersSinceMs = this.#deps.clock.monotonicMs()
     await this.#sleep(maxLingerMs)
-    this.#lingerLimit = 'expired'
+    this.#hasLingerExpired = true
     this.checkData()
+  }
+
+  /** What is left of `drainMs`. A lingering task has left the routes, so that time counts. */
+  get #remainingDrainMs(): number {
+    const { drainMs } = this
+    if (this.#lingersSinceMs === null) return drainMs
+    const lingeredMs = Math.round(this.#deps.clock.monotonicMs() - this.#lingersSinceMs)
+    return Math.max(drainMs - lingeredMs, Math.min(drainMs, minDrainAfterLingerMs))
   }
 
   /**
@@ -681,7 +693,7 @@ export class TaskController {
    * the drain deadline. If it does not respond, the task stops undrained.
    */
   async #drain(): Promise<void> {
-    const deadlineMs = this.drainMs
+    const deadlineMs = this.#remainingDrainMs
     const timeout = this.#timer(deadlineMs + drainMarginMs)
     try {
       const drains = Promise.all([

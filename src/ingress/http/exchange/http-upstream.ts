@@ -34,8 +34,8 @@ export class UpstreamHost {
   /** The task is draining or has left the table. An idle connection would delay its shutdown. */
   isDraining = false
   /**
-   * The monotonic time at which the task's node announced that the task is about to stop. Null for a
-   * task that has only left the table, as when it is paused.
+   * The monotonic time at which the task's node announced that the task is about to stop, or the task
+   * began to linger. Null for a task that has only left the table, as when it is paused.
    */
   drainStartedAtMs: number | null = null
   /** See `Endpoint.drainMs`. */
@@ -206,7 +206,10 @@ export class HttpUpstream implements HostStats {
 
   /** Closes the idle connections of tasks that are draining, lingering, removed or replaced. */
   updateHosts(): void {
-    const endpoints = this.#routes.upstream(this.key)?.endpoints ?? []
+    const { endpoints = [], lingering = [] } = this.#routes.upstream(this.key) ?? {}
+    // A deploy reports the responses that a drain cuts off, and may end before a lingering task drains.
+    for (const { node, task } of lingering) this.onTaskDrain(node, task)
+
     const byTask = new Map(endpoints.map((endpoint) => [endpoint.task, endpoint]))
     for (const [task, host] of this.#hosts) {
       const endpoint = byTask.get(task)

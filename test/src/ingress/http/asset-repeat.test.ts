@@ -180,6 +180,22 @@ test('a lingering task gets no other request, also if no task serves', async () 
   assert.equal(repeats.length, 0)
 })
 
+test('a response that a task still owes when it begins to linger counts as draining', async () => {
+  routeUpdate({ serviceId: 'owing', endpoints: [versioned('old', 7)], lingering: [] })
+  const socket = connect(edge.port, edge.node.address)
+  socket.write('GET /hang HTTP/1.1\r\nHost: a.test\r\n\r\n')
+  await eventually(() => assert.equal(repeats.length, 1))
+
+  routeUpdate({ serviceId: 'owing' })
+  const { worker, messages } = edge.node
+  await eventually(() => {
+    worker.reportCounters()
+    const rows = messages.flatMap((it) => (it.kind === 'counters' && it.counts.disruptions) || [])
+    assert.equal(rows.find(({ ServiceID }) => ServiceID === 'owing')?.DrainingResponses, 1)
+  })
+  socket.resetAndDestroy()
+})
+
 test('pipelined requests keep their order', async () => {
   routeUpdate()
   const socket = connect(edge.port, edge.node.address)

@@ -163,6 +163,22 @@ test('a lingering task serves until the leader removes the mark, and at most for
   assert.deepEqual(isDraining(), [true, true])
 })
 
+test('the time that a task has lingered counts towards its drain', async () => {
+  const fixture = await startAgent()
+  const Linger = { Until: '2100-01-01T00:00:00Z', SpecVersion: 2 }
+  for (const [id, lingerMs] of [
+    ['t1', 4000],
+    ['t2', 20_000],
+  ] as const) {
+    await fixture.assign(id)
+    await fixture.assign(id, { DesiredState: 'shutdown', Linger })
+    await fixture.clock.run(lingerMs)
+    await fixture.assign(id, { DesiredState: 'shutdown' })
+  }
+  const seconds = fixture.drains.map(({ deadlineMs }) => Math.round(deadlineMs / 1000))
+  assert.deepEqual(seconds, [6, 2])
+})
+
 test('stops a task although the ingress never confirms the drain', async () => {
   const fixture = await startAgent()
   await fixture.assign('t1')
