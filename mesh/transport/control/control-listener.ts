@@ -8,6 +8,7 @@ import {
 import { createServer, type Server, type TLSSocket } from 'node:tls'
 import { ConcurrencyLimiter, handshakeLimits } from '../../base/admission-limits.ts'
 import { assert } from '../../base/assert.ts'
+import { afterRunning } from '../../base/clock.ts'
 import { formatHostPort, plainHost, type HostPort } from '../../base/host-port.ts'
 import type { NodeIdentity } from '../../identity/node-identity.ts'
 import {
@@ -30,11 +31,11 @@ import {
   type RenewalReply,
   type RenewalRequest,
 } from '../../wire/renewal-message.ts'
+import { InboundHandshakes } from '../inbound-handshakes.ts'
 import { dualStackHost, listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
 import { joinAlpn, memberApiAlpn, renewAlpn } from './control-protocol.ts'
 import { MemberConnections } from './member-connections.ts'
-import { peekTlsRecord } from './peek-tls-record.ts'
 import { UnaryServer, type UnaryServerDeps } from './unary-server.ts'
 
 const nodeAlpn = [joinAlpn, renewAlpn, memberApiAlpn[0]]
@@ -88,6 +89,7 @@ export class ControlListener {
   readonly #sockets = new Set<Socket>()
   /** Counts a connection from accept until it closes or authenticates as a member. */
   readonly #unauthenticated = new ConcurrencyLimiter(handshakeLimits)
+  readonly #handshakes = new InboundHandshakes()
   /** Releases a connection's slot in `#unauthenticated`. Keyed by remote address and port. */
   readonly #releaseByAddress = new Map<string, () => void>()
   #identity: NodeIdentity
@@ -176,11 +178,16 @@ export class ControlListener {
     })
 
     const { externalClients, handshakeTimeoutMs = 10_000 } = this.#options
-    if (externalClients?.isEnabled !== true) return void this.#tls.emit('connection', socket)
-    // This only selects the server certificate. Both sides authenticate their clients.
-    peekTlsRecord(socket, this.#deps.clock, handshakeTimeoutMs, (clientHello) => {
-      if (nodeAlpn.some((id) => clientHello.includes(id))) this.#tls.emit('connection', socket)
-      else externalClients.accept(socket, release)
+    const cancelTimeout = afterRunning(this.#deps.clock, handshakeTimeoutMs, () =>
+      this.#refuse(socket, 'no handshake: timed out'),
+    )
+    socket.once('close', cancelTimeout)
+    this.#handshakes.add(socket, (clientHello) => {
+      cancelTimeout()
+      // This only selects the server certificate. Both sides authenticate their clients.
+      const isNode = nodeAlpn.some((id) => clientHello.includes(id))
+      if (!isNode && externalClients?.isEnabled === true) externalClients.accept(socket, release)
+      else this.#tls.emit('connection', socket)
     })
   }
 

@@ -1,3 +1,4 @@
+import type { Socket } from 'node:net'
 import { connect, TLSSocket } from 'node:tls'
 import {
   serviceCapabilities,
@@ -21,6 +22,7 @@ import {
 } from '../../identity/tls-options.ts'
 import type { PeerIdentity } from '../../identity/verify-peer.ts'
 import { AuthenticatedPeer } from '../authenticated-peer.ts'
+import { InboundHandshakes } from '../inbound-handshakes.ts'
 import { dialerAlpn, releaseAlpnPrefix, securedAlpn, securityProtocol } from './identity-probe.ts'
 import type { CertState } from './connection-renewal.ts'
 import { SecureMessageStream } from './secure-message-stream.ts'
@@ -62,6 +64,7 @@ export class ClusterTls implements ConnectionEncrypter {
    */
   readonly #peers = new WeakMap<object, AuthenticatedPeer>()
   readonly #started = new WeakSet<object>()
+  readonly #inbound = new InboundHandshakes()
 
   constructor(options: ClusterTlsOptions) {
     this.#options = options
@@ -97,6 +100,9 @@ export class ClusterTls implements ConnectionEncrypter {
     connection: MessageStream,
     options?: SecureConnectionOptions,
   ): Promise<SecuredConnection> {
+    const raw = takeSocket(connection)
+    await this.#awaitTurn(raw, connection, options?.signal)
+
     this.#started.add(connection.timeline)
     const identity = this.#options.identity()
     const { ALPNProtocols: _, ...tlsOptions } = serverTlsOptions(identity, { alpn: [] })
@@ -110,7 +116,6 @@ export class ClusterTls implements ConnectionEncrypter {
       return (distantRelease && stated) ?? protocols.find((id) => id === securedAlpn)
     }
 
-    const raw = takeSocket(connection)
     const secureContext = memberContext(identity)
     const socket = new TLSSocket(raw, {
       ...tlsOptions,
@@ -144,6 +149,29 @@ export class ClusterTls implements ConnectionEncrypter {
     await handshake(socket, connection, 'secureConnect', options?.signal)
     const isDistant = String(socket.alpnProtocol).startsWith(releaseAlpnPrefix)
     return this.#admit(connection, socket, isDistant ? '' : null, options)
+  }
+
+  /** Resolves when the handshake of an inbound connection may start. On a failure, it closes the connection. */
+  #awaitTurn(raw: Socket, connection: MessageStream, signal?: AbortSignal): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const fail = (reason: string): void => {
+      const error = new Error(reason)
+      connection.abort(error)
+      reject(error)
+    }
+    const onAbort = (): void => fail('timed out')
+    const onClose = (): void => fail('the connection has ended')
+
+    raw.once('close', onClose)
+    signal?.addEventListener('abort', onAbort)
+    if (signal?.aborted === true) onAbort()
+    else if (raw.destroyed) onClose()
+    else this.#inbound.add(raw, () => resolve())
+
+    return promise.finally(() => {
+      raw.off('close', onClose)
+      signal?.removeEventListener('abort', onAbort)
+    })
   }
 
   #explainSkew(peer: string, release: string): string {

@@ -1,5 +1,6 @@
 import type { ConcurrencyLimiter } from '#mesh/base/admission-limits.ts'
 import type { Clock } from '#mesh/base/clock.ts'
+import type { HandshakeQueue } from '#mesh/base/handshake-queue.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import type { TcpRoute } from '#model/edge/route-model.ts'
 import { copyBytes } from '#platform/io/byte-buffer.ts'
@@ -24,6 +25,7 @@ export interface EntryConnectionDeps {
   readonly acceptors: TlsAcceptors
   /** Counts a connection from the first byte of its ClientHello to the end of its handshake. */
   readonly handshakes: ConcurrencyLimiter
+  readonly handshakeQueue: HandshakeQueue
   /**
    * Reports a failed TLS handshake. `Detail` is the subject of a refused client certificate, or
    * empty.
@@ -68,6 +70,7 @@ const alertOf = (description: number): Uint8Array => Uint8Array.of(21, 3, 3, 0, 
 const alerts = { decodeError: 50, internalError: 80, unrecognizedName: 112, noProtocol: 120 }
 const tooManyHandshakes = 'too many handshakes are in progress'
 const notAllowed = "the route's ipAllowList lacks the client"
+const noChallenge = 'no ACME challenge is pending'
 const maxSubjectLength = 200
 const noBytes = new Uint8Array(0)
 
@@ -92,6 +95,8 @@ export class EntryConnection implements StreamHandler {
   readonly #cleanups: (() => void)[] = []
   #cancelSilence: (() => void) | null = null
   #isCounted = false
+  /** The ClientHello is complete, and waits for the certificates or for its turn. */
+  #hasClientHello = false
   #serverName = ''
   /** The client has sent PostgreSQL's SSLRequest, and has been answered. */
   #isPostgres = false
@@ -146,6 +151,8 @@ export class EntryConnection implements StreamHandler {
     this.#append(loop.bytesOf(slab), offset, length)
     loop.release(slab)
     this.#cancelSilence?.()
+    // A waiting connection is paused only now, so that a client that gives up costs no signature.
+    if (this.#hasClientHello) return this.#socket.pause()
     if (this.#isFinished || this.#length < this.#neededBytes) return
     const isTls = this.#buffer[0] === handshakeRecordType && this.#routes !== cleartextHttp
     if (this.#isPostgres || isTls) this.#readClientHello()
@@ -219,10 +226,12 @@ export class EntryConnection implements StreamHandler {
   #routeTls(hello: ClientHello): void {
     const { serverName, protocols } = hello
     this.#serverName = serverName
-    const { acceptors, credentials } = this.#deps
+    this.#hasClientHello = true
+    const { credentials } = this.#deps
     const isChallenge = protocols.length === 1 && protocols[0] === acmeProtocol
-    const challenge = isChallenge ? acceptors.forChallenge(serverName) : null
-    if (challenge !== null) return this.#respondToChallenge(challenge)
+    if (isChallenge && credentials.alpnChallengeFor(serverName) !== undefined) {
+      return this.#queueHandshake(() => this.#respondToChallenge())
+    }
 
     const facts = { serverName, protocols, clientHost: this.clientHost }
     const tcp = this.#isPostgres ? this.#routes.matchTcpTls(facts) : this.#routes.matchTls(facts)
@@ -237,12 +246,21 @@ export class EntryConnection implements StreamHandler {
 
     // From here on, the edge terminates TLS itself.
     if (credentials.defaultCertificate === null) return this.#awaitCredentials(hello)
-    if (isChallenge) return this.#refuse(alerts.unrecognizedName, 'no ACME challenge is pending')
+    if (isChallenge) return this.#refuse(alerts.unrecognizedName, noChallenge)
     if (tcp?.admits(this.clientHost) === false) return this.#abort(notAllowed)
+    this.#queueHandshake(() => this.#startHandshake(hello, tcp))
+  }
 
+  #queueHandshake(start: () => void): void {
+    this.#cleanups.push(this.#deps.handshakeQueue.add(start))
+  }
+
+  /** Terminates TLS for a TCP route, or without one for the HTTPS routes. */
+  #startHandshake(hello: ClientHello, tcp: CompiledTcpRoute | undefined): void {
+    const { serverName, protocols } = hello
     const { requirements } = this.#routes
     const requirement = tcp ? requirements.ofRoute(tcp.route) : requirements.ofHost(serverName)
-    const acceptor = acceptors.forName(serverName, requirement)
+    const acceptor = this.#deps.acceptors.forName(serverName, requirement)
     if (acceptor === null) {
       this.#refuse(alerts.internalError, 'no usable certificate or TLS options')
     } else if (tcp === undefined) this.#terminateHttps(acceptor, hello, requirement.id)
@@ -250,16 +268,16 @@ export class EntryConnection implements StreamHandler {
   }
 
   /**
-   * Pauses the connection until the certificates arrive, and then routes it again. A new ingress
+   * Waits until the certificates arrive, and then routes the connection again. A new ingress
    * may get its routes before its credentials.
    */
   #awaitCredentials(hello: ClientHello): void {
-    this.#socket.pause()
-    this.#neededBytes = Number.POSITIVE_INFINITY
     this.#cleanups.push(this.#deps.credentials.onceReplaced(() => this.#routeTls(hello)))
   }
 
-  #respondToChallenge(acceptor: TlsAcceptor): void {
+  #respondToChallenge(): void {
+    const acceptor = this.#deps.acceptors.forChallenge(this.#serverName)
+    if (acceptor === null) return this.#refuse(alerts.unrecognizedName, noChallenge)
     this.#terminate(acceptor, acmeProtocol, (stream) => {
       stream.close()
       this.#handler.onClosed(false)

@@ -2,6 +2,7 @@ import { ConcurrencyLimiter, type AdmissionLimits } from '#mesh/base/admission-l
 import { InvariantError, unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { DilatedClock } from '#mesh/base/dilated-clock.ts'
+import { HandshakeQueue } from '#mesh/base/handshake-queue.ts'
 import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
@@ -533,6 +534,7 @@ export class IngressWorker {
       credentials: this.#credentials,
       acceptors: this.#acceptors,
       handshakes: new ConcurrencyLimiter(this.#deps.handshakeLimits ?? edgeHandshakeLimits),
+      handshakeQueue: new HandshakeQueue((action) => loop.defer(action)),
       onHandshakeFailed: (error: IngressErrorEvent) => this.#onHandshakeFailed(error),
       onRejected: (remoteHost: string, reason: string) =>
         this.#warn('refused at a published port', remoteHost, reason),

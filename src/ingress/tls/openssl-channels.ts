@@ -2,6 +2,7 @@ import { X509Certificate } from 'node:crypto'
 import { ConcurrencyLimiter, handshakeLimits } from '#mesh/base/admission-limits.ts'
 import { assert } from '#mesh/base/assert.ts'
 import { afterRunning, type Clock } from '#mesh/base/clock.ts'
+import { HandshakeQueue } from '#mesh/base/handshake-queue.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { verifyDataPathPeer } from '#mesh/identity/data-path-certificate.ts'
@@ -57,6 +58,8 @@ export class OpenSslChannels implements SecureChannels {
   readonly #loop: Loop
   readonly #clock: Clock
   readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
+  /** The data path has its own queue, so that a node does not wait behind the clients of the edge. */
+  readonly #handshakeQueue = new HandshakeQueue((action) => this.#loop.defer(action))
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
   readonly #listeners = new Map<string, ListenerId>()
@@ -210,6 +213,7 @@ export class OpenSslChannels implements SecureChannels {
           channel.fail(reason)
         })
       },
+      queueHandshake: (step) => this.#handshakeQueue.add(step),
       onHandshake: () => {
         cancelTimeout?.()
         options.onPeer(
@@ -247,6 +251,8 @@ const handshakeBytes = 18 * 1024
 
 interface ChannelObserver {
   onConnected(): void
+  /** Runs a step of the handshake in its turn. Returns a function that cancels the wait. */
+  queueHandshake(step: () => void): () => void
   /** The TLS handshake is complete. The observer must still authenticate the peer. */
   onHandshake(): void
   /** The channel has closed, for any reason. */
@@ -269,6 +275,9 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   #preface: Uint8Array | undefined
   /** Receives a detour's preface. It is set only until the first read of an accepted connection. */
   #onPreface: ((bytes: Uint8Array) => void) | undefined
+  /** The received part of the handshake that waits for its turn, or null. */
+  #handshakeInput: Uint8Array | null = null
+  #cancelHandshake: (() => void) | undefined
   #isConnected = false
   #isEstablished = false
   #isClosed = false
@@ -362,9 +371,13 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
 
   onReceive(_conn: Conn, slab: Slab, offset: number, length: number): void {
     if (this.#onPreface !== undefined) this.#checkPreface(slab, offset, length)
-    if (!this.#isClosed) this.#session.feed(this.#loop.bytesOf(slab), offset, length)
-    if (!this.#isClosed && !this.#isEstablished) this.#handshake()
-    if (this.#isEstablished) this.#read()
+    if (this.#isClosed) return this.#loop.release(slab)
+
+    const bytes = this.#loop.bytesOf(slab)
+    if (this.#isEstablished) {
+      this.#session.feed(bytes, offset, length)
+      this.#read()
+    } else this.#queueHandshake(bytes.subarray(offset, offset + length))
     this.#loop.release(slab)
   }
 
@@ -404,6 +417,26 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
     this.#loop.defer(() => this.fail(reason))
   }
 
+  /** Keeps a copy of `bytes`, and pauses the connection until the handshake has its turn. */
+  #queueHandshake(bytes: Uint8Array): void {
+    const waiting = this.#handshakeInput
+    this.#handshakeInput = Buffer.concat(waiting === null ? [bytes] : [waiting, bytes])
+    if (waiting !== null) return
+    this.pause()
+    this.#cancelHandshake = this.#observer.queueHandshake(() => this.#continueHandshake())
+  }
+
+  #continueHandshake(): void {
+    const input = this.#handshakeInput
+    assert(input !== null, 'a step of the handshake has input')
+    this.resume()
+    this.#session.feed(input, 0, input.length)
+    this.#handshake()
+    if (this.#isEstablished) this.#read()
+    // OpenSSL reads the input in place, so it must not be collected earlier.
+    this.#handshakeInput = null
+  }
+
   #handshake(): void {
     this.#isEstablished = this.#session.handshake()
     // Flush also after a failure, so that the peer gets the alert.
@@ -440,6 +473,7 @@ class OpenSslChannel implements SecureChannel, ConnectionHandler, SlabOwner {
   #close(): boolean {
     if (this.#isClosed) return false
     this.#isClosed = true
+    this.#cancelHandshake?.()
     this.#session.free()
     this.#observer.onClosed()
     return true

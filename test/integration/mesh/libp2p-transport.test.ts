@@ -9,6 +9,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import type { PeerIdentity } from '#mesh/identity/verify-peer.ts'
 import { maxFrameBytes } from '#mesh/transport/libp2p/framed-stream.ts'
+import { securedAlpn } from '#mesh/transport/libp2p/identity-probe.ts'
 import { Libp2pTransport, maxConnectionsPerPeer } from '#mesh/transport/libp2p/libp2p-transport.ts'
 import type { DialTarget, FrameStream } from '#mesh/transport/transport.ts'
 import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
@@ -17,6 +18,7 @@ import { systemRandom } from '#platform/runtime/system-random.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { buildTable } from '#test/src/ingress/test-routes.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { assertBurstIsSpread, connected } from '#test/support/load/handshake-burst.ts'
 import { agreeOnSecurity, dialTls } from '#test/support/load/unauthenticated-clients.ts'
 
 const topic = 'test/topic'
@@ -287,6 +289,18 @@ test('logs a non-libp2p client with the reason, but not a port scan', async () =
   assert.match(reason, /^no handshake: ./)
   assert.deepEqual(fields, { remoteAddress: '127.0.0.1', direction: 'inbound' })
   httpClient.destroy()
+})
+
+test('spreads a burst of handshakes over the iterations of the loop', async () => {
+  const inside = await start(await new TestCluster().member())
+  const address = parseHostPort(inside.address)
+  assert.ok(address !== null)
+  const open = async () => {
+    const socket = await connected(connect(address))
+    await agreeOnSecurity(socket)
+    return socket
+  }
+  await assertBurstIsSpread(open, { ALPNProtocols: [securedAlpn] })
 })
 
 test('unfinished upgrades time out, and one address cannot block members', async () => {

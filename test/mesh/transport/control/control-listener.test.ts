@@ -13,6 +13,7 @@ import { memberLimits } from '#mesh/transport/control/member-connections.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { assertBurstIsSpread, connected } from '#test/support/load/handshake-burst.ts'
 import { TestCluster } from '../../identity/test-cluster.ts'
 
 const closed = (socket: Socket): Promise<void> =>
@@ -52,6 +53,17 @@ test('closes a connection that does not finish its handshake, whether silent or 
     const other = connectTls({ ...address, ALPNProtocols: [joinAlpn], rejectUnauthorized: false })
     await once(other, 'secureConnect')
     other.destroy()
+  } finally {
+    await listener.close()
+  }
+})
+
+test('spreads a burst of handshakes over the iterations of the loop', async () => {
+  const listener = await open()
+  try {
+    const address = parseHostPort(listener.address)
+    assert.ok(address !== null)
+    await assertBurstIsSpread(() => connected(connect(address)), { ALPNProtocols: [joinAlpn] })
   } finally {
     await listener.close()
   }

@@ -8,6 +8,7 @@ import { clientTlsOptions } from '#mesh/identity/tls-options.ts'
 import { tunnelProtocol } from '#ingress/tls/secure-channel.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { assertBurstIsSpread, connected } from '#test/support/load/handshake-burst.ts'
 import { connectResult } from '../test-tasks.ts'
 import { openTwoNodes, waitForTunnels, type TwoNodes } from '../two-nodes.ts'
 
@@ -61,6 +62,12 @@ test('limits the unauthenticated connections of one address, and frees closed on
       'secureConnect',
     )
   })
+})
+
+test('spreads a burst of handshakes over the iterations of the loop', async () => {
+  const { address: host, dataPathPort: port } = nodes.second
+  const open = () => connected(connect({ host, port }))
+  await assertBurstIsSpread(open, { ALPNProtocols: [tunnelProtocol] })
 })
 
 test('lets a member in while unauthenticated peers hold every handshake slot', async () => {
