@@ -18,8 +18,8 @@ export class HandshakeQueue {
   #count = 0
 
   /**
-   * @param defer - Runs an action at the end of the loop's iteration. An action that is deferred from
-   *   there must wait for the end of the next iteration, as with `setImmediate`.
+   * @param defer - Runs an action at the end of the loop's iteration, or later. An action that is
+   *   deferred from there must wait at least for the next iteration, as with `setImmediate`.
    */
   constructor(defer: (action: () => void) => void) {
     this.#defer = defer

@@ -5,13 +5,19 @@ const headerBytes = 5
 const handshakeRecordType = 22
 /** Largest payload of a TLS record (RFC 8446 §5.1). */
 const maxPayloadBytes = 2 ** 14
+/**
+ * The least time between two groups of handshakes, which is about what a group costs. `node:tls` reads a
+ * client's later messages at once, and after a HelloRetryRequest those are the costly ones. So the starts
+ * must be spread in time for that work to be spread too.
+ */
+const turnMs = 15
 
 /**
  * Decides when the TLS handshakes of one listener start. `node:tls` signs as soon as it reads a
  * ClientHello, so a socket must not reach it before its ClientHello has had its turn.
  */
 export class InboundHandshakes {
-  readonly #queue = new HandshakeQueue(setImmediate)
+  readonly #queue = new HandshakeQueue((action) => setTimeout(action, turnMs))
 
   /**
    * Reads the first TLS record of a connection, waits for the connection's turn, and calls `start`.
