@@ -13,6 +13,16 @@ export const edgeTlsPolicy: TlsPolicy = {
   tls13Ciphers: 'TLS_AES_128_GCM_SHA256:TLS_AES_256_GCM_SHA384:TLS_CHACHA20_POLY1305_SHA256',
   tls12Ciphers: 'ECDHE+AES128+AESGCM:ECDHE+AES256+AESGCM:ECDHE+CHACHA20',
   groups: 'X25519MLKEM768:X25519:P-256:P-384:P-521',
+  // OpenSSL's default list, without DSA and SHA-224.
+  signatureAlgorithms: [
+    'mldsa65:mldsa87:mldsa44',
+    'ecdsa_secp256r1_sha256:ecdsa_secp384r1_sha384:ecdsa_secp521r1_sha512',
+    'ed25519:ed448',
+    'ecdsa_brainpoolP256r1tls13_sha256:ecdsa_brainpoolP384r1tls13_sha384:ecdsa_brainpoolP512r1tls13_sha512',
+    'rsa_pss_pss_sha256:rsa_pss_pss_sha384:rsa_pss_pss_sha512',
+    'rsa_pss_rsae_sha256:rsa_pss_rsae_sha384:rsa_pss_rsae_sha512',
+    'rsa_pkcs1_sha256:rsa_pkcs1_sha384:rsa_pkcs1_sha512',
+  ].join(':'),
   options:
     constants.SSL_OP_CIPHER_SERVER_PREFERENCE |
     constants.SSL_OP_PRIORITIZE_CHACHA |

@@ -10,6 +10,8 @@ const SSL_CTRL_MODE = 33
 const SSL_CTRL_SET_SESS_CACHE_MODE = 44
 const SSL_CTRL_SET_TLSEXT_TICKET_KEY_CB = 72
 const SSL_CTRL_SET_GROUPS_LIST = 92
+const SSL_CTRL_SET_SIGALGS_LIST = 98
+const SSL_CTRL_SET_CLIENT_SIGALGS_LIST = 102
 const SSL_CTRL_SET_MIN_PROTO_VERSION = 123
 const TLS1_2_VERSION = 0x303n
 const TLS1_3_VERSION = 0x304n
@@ -26,6 +28,8 @@ export interface TlsPolicy {
   readonly tls13Ciphers: string
   readonly tls12Ciphers: string
   readonly groups: string
+  /** The signature algorithms of handshakes, for the server's certificate and for a client's. */
+  readonly signatureAlgorithms: string
   /** `SSL_OP_*` flags. */
   readonly options: number
 }
@@ -65,6 +69,9 @@ class EdgeContext extends SslContext {
     calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_MIN_PROTO_VERSION, TLS1_2_VERSION, 0n)
     calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_SESS_CACHE_MODE, 0n, 0n)
     calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_GROUPS_LIST, 0n, Buffer.from(`${policy.groups}\0`))
+    const signatureAlgorithms = Buffer.from(`${policy.signatureAlgorithms}\0`)
+    calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_SIGALGS_LIST, 0n, signatureAlgorithms)
+    calls.SSL_CTX_ctrl(pointer, SSL_CTRL_SET_CLIENT_SIGALGS_LIST, 0n, signatureAlgorithms)
     calls.SSL_CTX_set_options(pointer, BigInt(policy.options))
     calls.SSL_CTX_set_ciphersuites(pointer, policy.tls13Ciphers)
     calls.SSL_CTX_set_cipher_list(pointer, policy.tls12Ciphers)
