@@ -23,7 +23,7 @@ export interface SiteCertificate {
 
 /** Sends requests to one node, each on a new connection from the node's own network namespace. */
 export class SiteVisitors {
-  readonly #ca = createRootCa(clusterId, Date.now(), 'Test CA')
+  readonly #ca = createRootCa(clusterId, Date.now(), 'Test CA', newKeyTypes.site)
   readonly #secureContext = createSecureContext({ ca: this.#ca.caCertificatePem })
   readonly #sockets: NamespaceSockets
   readonly #address: string
@@ -33,7 +33,7 @@ export class SiteVisitors {
     this.#address = address
   }
 
-  /** Issues a P-256 certificate that the visitors trust, with its issuer in the chain. */
+  /** Issues a P-384 certificate that the visitors trust, with its issuer in the chain. */
   certify(host: string): SiteCertificate {
     const KeyPem = generateKeyPem(newKeyTypes.site)
     const publicKey = createPublicKey(KeyPem).export({ type: 'spki', format: 'der' })

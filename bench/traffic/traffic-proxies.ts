@@ -89,7 +89,7 @@ function dynamicFile(loginService: string, changedSite?: string): string {
   return JSON.stringify({ http: { routers, services, middlewares } })
 }
 
-/** Starts meshd and Traefik, with the same P-256 certificate. */
+/** Starts meshd and Traefik, with the same P-384 certificate. */
 export async function startTrafficProxies(sandbox: Sandbox): Promise<[TrafficProxy, TrafficProxy]> {
   const certificate = writeCertificate(sandbox)
   return [await startCheckout(sandbox, certificate), await startTraefik(sandbox, certificate)]

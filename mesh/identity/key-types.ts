@@ -21,10 +21,12 @@ export const newKeyTypes = {
   nodeUnderOtherRoot: 'P-384',
 
   /** A site's certificate, the default certificate and that of an ACME challenge. */
-  site: 'P-256',
+  site: 'P-384',
   /** A user, the users' CA, and the server certificate of the users' API. */
-  user: 'P-256',
-  acmeAccount: 'P-256',
+  user: 'P-384',
+  acmeAccount: 'P-384',
+  /** The ACME account while a manager runs meshd 1.1, which signs with no other type. */
+  acmeAccountOf11: 'P-256',
 } as const satisfies Record<string, GeneratedKeyType>
 
 /** The types that a key from outside may have, by its purpose. */
@@ -32,7 +34,9 @@ export const acceptedKeyTypes = {
   clusterCa: ['RSA', 'P-256', 'P-384', 'P-521', 'ML-DSA-65'],
   node: ['P-256', 'P-384', 'ML-DSA-65'],
 
-  user: ['P-256'],
+  user: ['P-256', 'P-384'],
+  /** What all common clients accept from a site. The edge serves other types too, with a warning. */
+  site: ['RSA', 'P-256', 'P-384'],
 } as const satisfies Record<string, readonly KeyType[]>
 
 /** The TLS signature algorithms between members, in OpenSSL's names: one for each type of a node's key. */
@@ -129,6 +133,10 @@ export function signatureAlgorithmOf(key: KeyObject): der.Der {
   const parameters = keyTypeOf(key) === 'RSA' ? [der.nullValue()] : []
   return der.sequence(der.oid(schemeOf(key).oid), ...parameters)
 }
+
+/** Returns the `alg` of a JWS that an ACME account's key signs (RFC 7518 §3.4). */
+export const jwsAlgorithmOf = (key: KeyObject): 'ES256' | 'ES384' =>
+  keyTypeOf(key) === 'P-256' ? 'ES256' : 'ES384'
 
 /** Signs with the hash that belongs to the key's type. */
 export const signWith = (privateKey: KeyObject, data: Uint8Array): Uint8Array =>

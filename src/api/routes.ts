@@ -24,6 +24,7 @@ import {
   listCertificates,
   removeCertificate,
   renewCertificate,
+  rotateAccount,
 } from './certificates/certificates.ts'
 import { leaveSwarm } from './cluster/leave.ts'
 import { listNodePresets, putNodePreset } from './cluster/node-presets.ts'
@@ -251,6 +252,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /mesh/certificates/{}': [certificateReader, 'no-audit', inspectCertificate],
   'GET /mesh/certificates/{}/export': ['admin', 'audit', exportCertificate],
   'DELETE /mesh/certificates/{}': ['deployer', 'audit', removeCertificate],
+  'POST /mesh/certificates/rotate-account': ['admin', 'audit', rotateAccount],
   'POST /mesh/certificates/{}/renew': ['deployer', 'audit', renewCertificate],
   'GET /mesh/volumes': ['reader', 'no-audit', listVolumes],
   'GET /mesh/volumes/{}': [readerOr('deployer'), 'no-audit', inspectVolume],

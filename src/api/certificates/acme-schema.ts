@@ -12,6 +12,7 @@ import {
 } from '#model/edge/acme-settings.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { badRequest } from '../server/api-error.ts'
+import { requireVersion } from '../server/version-guards.ts'
 
 const maxCaLength = 64 * 1024
 const maxDelayMs = 3600 * 1000
@@ -47,10 +48,14 @@ export const acmeChangeSchema = z.strictObject({
     .exactOptional(),
   Challenge: z.enum(challengeTypes).exactOptional(),
   Dns: dnsSchema.exactOptional(),
+  Profile: z
+    .string()
+    .regex(/^[!-~]{1,128}$/, 'must be a name without spaces, such as shortlived')
+    .exactOptional(),
   Enabled: z.boolean().exactOptional(),
   Removed: z
-    .array(z.enum(['Email', 'Directory', 'CaPem', 'Challenge', 'Dns']))
-    .max(5)
+    .array(z.enum(['Email', 'Directory', 'CaPem', 'Challenge', 'Dns', 'Profile']))
+    .max(6)
     .default([]),
 })
 
@@ -58,7 +63,7 @@ export const acmeChangeSchema = z.strictObject({
  * Applies a change, which turns ACME on unless it only removes settings. `Dns` is replaced as a whole.
  *
  * @returns Undefined if ACME is off.
- * @throws ApiError 400 if the result cannot work.
+ * @throws ApiError 400 if the result cannot work, or 409 if a manager is too old for it.
  */
 export function applyAcmeChange(
   current: AcmeSettings | undefined,
@@ -70,6 +75,9 @@ export function applyAcmeChange(
   const onlyRemoves = Removed.length > 0 && Object.keys(changed).length === 0
   const isEnabled = Enabled ?? (current !== undefined || !onlyRemoves)
   if (!isEnabled) return undefined
+  if (changed.Profile !== undefined) {
+    requireVersion(catalog, 'an ACME profile', { version: '1.2', role: 'manager' })
+  }
 
   const kept = Object.entries(current ?? {}).filter(
     ([name]) => !Removed.some((one) => one === name),

@@ -1,8 +1,11 @@
 // Handlers for `/mesh/certificates`. Only an export has a private key.
+import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { readKeyPair } from '#manager/acme/key-pairs.ts'
+import { acceptedKeyTypes, hasKeyType, keyTypeName } from '#mesh/identity/key-types.ts'
+import { keyGenerator, readKeyPair } from '#manager/acme/key-pairs.ts'
+import { getBody, memoize } from '#model/catalog-object.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { orderFor, putOrder } from '#model/certificates/acme-order.ts'
 import {
@@ -10,19 +13,24 @@ import {
   type CertificateReport,
 } from '#model/certificates/certificate-report.ts'
 import {
+  certificateKind,
   certificatesOf,
   deleteCertificate,
   isValidAt,
   putCertificate,
   wildcardOf,
+  type CertifiedKey,
 } from '#model/certificates/certificate.ts'
 import { servedCertificate } from '#model/certificates/derive-credentials.ts'
+import { accountKeyOf, replaceAccount } from '#model/certificates/edge-keys.ts'
 import { forceOrder, isBackingOff } from '#model/certificates/order-machine.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
+import { mapInSlices } from '#platform/runtime/slices.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, missing, notFound, ApiError } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
+import { requireVersion } from '../server/version-guards.ts'
 
 const maxCertificates = 10_000
 const maxPemLength = 64 * 1024
@@ -41,8 +49,19 @@ const report = (context: ApiContext, catalog: CatalogReader): CertificateReport[
     context.deps.clock.nowMs(),
   )
 
+const describeKey = memoize(({ ChainPem }: CertifiedKey) => ({
+  KeyType: keyTypeName(new X509Certificate(ChainPem).publicKey),
+}))
+
+function withKeyType(catalog: CatalogReader, found: CertificateReport): CertificateReport {
+  const certificate = getBody(catalog, certificateKind, found.ID)
+  return certificate === undefined ? found : { ...found, ...describeKey(certificate) }
+}
+
 export const listCertificates: ApiHandler<'GET /mesh/certificates'> = async (context, request) => {
-  sendJson(request, 200, report(context, (await context.requestedView(request)).catalog))
+  const { catalog } = await context.requestedView(request)
+  const reports = await mapInSlices(report(context, catalog), (one) => withKeyType(catalog, one))
+  sendJson(request, 200, reports)
 }
 
 /**
@@ -75,7 +94,7 @@ export const inspectCertificate: ApiHandler<'GET /mesh/certificates/{}'> = async
   request,
 ) => {
   const { catalog } = await context.linearizableView()
-  const found = findReport(report(context, catalog), request.reference)
+  const found = withKeyType(catalog, findReport(report(context, catalog), request.reference))
   const ChainPem = certificatesOf(catalog).find(({ id }) => id === found.ID)?.body.ChainPem
   sendJson(request, 200, ChainPem === undefined ? found : { ...found, ChainPem })
 }
@@ -134,7 +153,32 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
     await context.write([change])
     return id
   })
-  sendJson(request, 201, { ID, Names: pair.Names })
+  sendJson(request, 201, { ID, Names: pair.Names, Warnings: keyTypeWarnings(pair) })
+}
+
+/** Warns of a key that common clients refuse. A name has one certificate, so those clients lose the site. */
+function keyTypeWarnings({ ChainPem, Names }: CertifiedKey): string[] {
+  const { publicKey } = new X509Certificate(ChainPem)
+  if (hasKeyType(publicKey, acceptedKeyTypes.site)) return []
+  const subject = Names[0] === undefined ? 'the certificate' : `the certificate for ${Names[0]}`
+  const problem = `${subject} has a key of the type ${keyTypeName(publicKey)}, which many browsers and other clients refuse`
+  return [`${problem}; to serve them, add a certificate with a P-384 or an RSA key`]
+}
+
+/** `POST /mesh/certificates/rotate-account`: replaces the ACME account. The certificates stay. */
+export const rotateAccount: ApiHandler<'POST /mesh/certificates/rotate-account'> = async (
+  context,
+  request,
+) => {
+  context.requireManager()
+  await retryOnContention(context, async ({ catalog }) => {
+    if (accountKeyOf(catalog) === undefined) {
+      throw conflict('the cluster has no ACME account', 'the edge has never been enabled')
+    }
+    requireVersion(catalog, 'a new ACME account', { version: '1.2', role: 'manager' })
+    await context.write([replaceAccount(catalog, keyGenerator)])
+  })
+  request.res.writeHead(204).end()
 }
 
 /** `DELETE /mesh/certificates/{id or name}`. A name that a route requests is ordered again. */

@@ -196,7 +196,7 @@ const entriesOf = (value: Json | undefined): [string, Json | undefined][] =>
   isJsonObject(value) ? Object.entries(value) : []
 
 function acmeValues(acme: AcmeSettings): FlagValue[] {
-  const { Email = '', CaPem = '', Challenge, Dns } = acme
+  const { Email = '', CaPem = '', Profile = '', Challenge, Dns } = acme
   const { Secret, Endpoint, Resolvers = [], DelayMs } = Dns ?? {}
   const options = [
     Secret && `secret=${Secret}`,
@@ -210,6 +210,7 @@ function acmeValues(acme: AcmeSettings): FlagValue[] {
     ['acme-directory', withoutCredentials(directoryOf(acme)), directoryOf({})],
     ['acme-ca', CaPem && 'own roots; see edge inspect', ''],
     ['acme-challenge', challenge, Challenge === undefined && challenge],
+    ['acme-profile', Profile, ''],
     ['acme-dns', Dns?.Provider ?? '', ''],
     ...options.flatMap((text): FlagValue[] => (text ? [['acme-dns-opt', text, '']] : [])),
   ]

@@ -3,6 +3,7 @@
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto'
 import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
+import { jwsAlgorithmOf } from '#mesh/identity/key-types.ts'
 import { describeProblem, type CaOrder } from '#model/certificates/order-machine.ts'
 import type { RenewalWindow } from '#model/certificates/renewal-info.ts'
 import { directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
@@ -15,6 +16,10 @@ const directorySchema = z.object({
   newAccount: z.string(),
   newOrder: z.string(),
   renewalInfo: z.string().optional().catch(undefined),
+  meta: z
+    .object({ profiles: z.record(z.string(), z.unknown()) })
+    .optional()
+    .catch(undefined),
 })
 const orderSchema = z.object({
   status: z.string(),
@@ -57,7 +62,7 @@ const badNonce = 'urn:ietf:params:acme:error:badNonce'
 /** What a session needs. Aborting `signal` ends its requests. */
 export interface AcmeSessionOptions {
   readonly acme: AcmeSettings
-  /** The account's private key: P-256, as PKCS#8 in PEM. */
+  /** The account's private key: P-384, or P-256 from meshd 1.1, as PKCS#8 in PEM. */
   readonly accountKeyPem: string
   readonly clock: Clock
   readonly signal: AbortSignal
@@ -84,10 +89,18 @@ export class AcmeSession {
    *   from its rate limits (RFC 9773 §5).
    */
   async createOrder(name: string, replaces: string | null = null): Promise<string> {
-    const { newOrder, renewalInfo } = await this.#readDirectory()
-    const identifiers = [{ type: 'dns', value: name }]
+    const { newOrder, renewalInfo, meta } = await this.#readDirectory()
+    const { Profile: profile } = this.#options.acme
+    const order = { identifiers: [{ type: 'dns', value: name }], ...(profile && { profile }) }
     const isReplacement = replaces !== null && renewalInfo !== undefined
-    const response = await this.#post(newOrder, { identifiers, ...(isReplacement && { replaces }) })
+    const response = await this.#post(newOrder, { ...order, ...(isReplacement && { replaces }) })
+
+    const found = problemOf(response)
+    if (found.type?.endsWith(':invalidProfile')) {
+      const offered = Object.keys(meta?.profiles ?? {}).join(', ') || 'no profiles'
+      const hint = `the CA offers ${offered}; see \`meshctl edge update --acme-profile\``
+      throw orderError('rejected', `${describeProblem(found)}; ${hint}`)
+    }
 
     // A CA refuses to replace a certificate twice, or for another account, and the statuses differ.
     const isBusy = response.status === 429 || response.status === 503
@@ -202,10 +215,11 @@ export class AcmeSession {
     const signer =
       kid === null ? { jwk: createPublicKey(this.#key).export({ format: 'jwk' }) } : { kid }
     const bytes = Buffer.from(payload === null ? '' : JSON.stringify(payload))
+    const alg = jwsAlgorithmOf(this.#key)
     let nonce = this.#nonce
     this.#nonce = null
     for (let retries = 0; ; retries++) {
-      const header = { alg: 'ES256', url, nonce: nonce ?? (await this.#fetchNonce()), ...signer }
+      const header = { alg, url, nonce: nonce ?? (await this.#fetchNonce()), ...signer }
       const jws = await new FlattenedSign(bytes).setProtectedHeader(header).sign(this.#key)
       const response = await this.#send('POST', url, jws)
       nonce = nonceOf(response)

@@ -115,12 +115,16 @@ export function renewalIdOf(chainPem: string): string | null {
   })
 }
 
-/** Generates ECDSA P-256 keys, ticket keys and the self-signed certificate. */
+/** Generates the private key of a certificate that the edge serves, as PKCS#8 in PEM. */
+export const generateSiteKey = (): string => generateKeyPem(newKeyTypes.site)
+
+/** Generates the account's key, ticket keys and the self-signed certificate. */
 export const keyGenerator: KeyGenerator = {
-  privateKey: () => generateKeyPem(newKeyTypes.site),
+  accountKey: (hasOldManager) =>
+    generateKeyPem(hasOldManager ? newKeyTypes.acmeAccountOf11 : newKeyTypes.acmeAccount),
   ticketKey: () => randomBytes(ticketKeyBytes).toString('base64'),
   defaultCertificate(nowMs) {
-    const keyPem = generateKeyPem(newKeyTypes.site)
+    const keyPem = generateSiteKey()
     const subject = { commonName: 'meshd default certificate', names: ['meshd.invalid'] }
     const pair = readKeyPair(createSelfSigned(keyPem, subject, nowMs, defaultLifetimeMs), keyPem)
     assert(!('refused' in pair), 'a generated certificate can be served')

@@ -32,7 +32,7 @@ import { orderError } from './http-call.ts'
 import {
   createAlpnCertificate,
   createCsr,
-  keyGenerator,
+  generateSiteKey,
   readKeyPair,
   renewalIdOf,
 } from './key-pairs.ts'
@@ -85,7 +85,7 @@ export class OrderRun {
     const { catalog, clock, log, signal } = this.#deps
     const settingsHash = hashSettings(catalog(), acme)
     try {
-      await this.#advance(session, acme, await this.#begin(session, acme))
+      await this.#advance(session, acme, await this.#begin(session, acme, settingsHash))
     } catch (error) {
       signal.throwIfAborted()
       const fault = toOrderFault(error)
@@ -104,10 +104,16 @@ export class OrderRun {
     await this.#deps.write([deleteOrder(this.#id, this.#version)])
   }
 
-  async #begin(session: AcmeSession, acme: AcmeSettings): Promise<OrderAttempt> {
+  async #begin(
+    session: AcmeSession,
+    acme: AcmeSettings,
+    SettingsHash: number,
+  ): Promise<OrderAttempt> {
     const { Name, Attempt: previous } = this.#order
     const Directory = directoryOf(acme)
-    const isResumed = previous?.Directory === Directory
+    // An order at the CA belongs to the account, and has the profile, with which it was created.
+    const hasSameSettings = (previous?.SettingsHash ?? SettingsHash) === SettingsHash
+    const isResumed = previous?.Directory === Directory && hasSameSettings
     // This write proves that this node still leads, and makes a previous leader's next write fail.
     await this.#store(this.#order)
     this.#deps.log.info({ domain: Name, isResumed }, 'ordering a certificate')
@@ -117,7 +123,7 @@ export class OrderRun {
       ({ body }) => body.Directory === Directory,
     )
     const Url = await session.createOrder(Name, current && renewalIdOf(current.body.ChainPem))
-    const Attempt = { Directory, Url, KeyPem: keyGenerator.privateKey() }
+    const Attempt = { Directory, Url, KeyPem: generateSiteKey(), SettingsHash }
     await this.#store({ ...this.#order, Attempt })
     return Attempt
   }
@@ -204,7 +210,7 @@ export class OrderRun {
     const KeyAuthorization = await session.keyAuthorization(Token)
     if (Type === 'http-01') return { Type, Token, KeyAuthorization }
     if (Type === 'tls-alpn-01') {
-      const KeyPem = keyGenerator.privateKey()
+      const KeyPem = generateSiteKey()
       const ChainPem = createAlpnCertificate(
         Name,
         KeyAuthorization,

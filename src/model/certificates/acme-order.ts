@@ -35,6 +35,8 @@ export interface OrderAttempt {
   readonly Url: string
   /** The key of the future certificate. It is stored before the CA sees it. */
   readonly KeyPem: string
+  /** The `hashSettings` with which the order was created. meshd 1.1 stores none. */
+  readonly SettingsHash?: number
 }
 
 /** The response to a challenge, for as long as the CA may request it. */

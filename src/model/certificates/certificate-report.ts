@@ -41,6 +41,8 @@ export interface CertificateReport {
   /** The names that routes request and that `cert renew` orders for it. */
   readonly OrderedNames: readonly string[]
   readonly IsDefault?: true | undefined
+  /** The type of its key, such as `P-384` or `RSA-2048`. The API adds it, because it is read from the chain. */
+  readonly KeyType?: string
   readonly Issuer?: string
   readonly NotBefore?: string
   readonly NotAfter?: string

@@ -3,6 +3,7 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, newObject, putChange } from '../catalog-object.ts'
 import { servesEdge } from '../cluster/edge-nodes.ts'
+import { nodesOlderThan } from '../cluster/node-versions.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
 import { isValidAt, renewalTimeMs, type CertifiedKey } from './certificate.ts'
@@ -31,7 +32,8 @@ export interface EdgeKeys {
 
 /** Sources of new keys. Pure code has no randomness of its own. */
 export interface KeyGenerator {
-  privateKey(): string
+  /** @param hasOldManager - A manager runs meshd 1.1, and must be able to use the key when it leads. */
+  accountKey(hasOldManager: boolean): string
   ticketKey(): string
   defaultCertificate(nowMs: number): CertifiedKey
 }
@@ -49,6 +51,16 @@ export const edgeKeysOf = (catalog: CatalogReader): EdgeKeys | undefined =>
 /** Returns the private key of the cluster's ACME account. Only managers have it. */
 export const accountKeyOf = (catalog: CatalogReader): string | undefined =>
   getBody(catalog, accountKind, accountKind)?.KeyPem
+
+/** Returns a number that changes when the ACME account is replaced. */
+export const accountVersionOf = (catalog: CatalogReader): number | undefined =>
+  catalog.get(accountKind, accountKind)?.version
+
+/** Builds the change that stores a new account key. To a CA, a new key is a new account. */
+export function replaceAccount(catalog: CatalogReader, generate: KeyGenerator): Change {
+  const hasOldManager = nodesOlderThan(catalog, '1.2', 'manager').length > 0
+  return put(catalog, accountKind, { KeyPem: generate.accountKey(hasOldManager) })
+}
 
 /**
  * Lists the ids of the nodes that get the edge's keys: the edge nodes, and the managers, which have
@@ -80,7 +92,7 @@ export function refreshKeys(
 ): Change[] {
   const changes: Change[] = []
   if (accountKeyOf(catalog) === undefined) {
-    changes.push(put(catalog, accountKind, { KeyPem: generate.privateKey() }))
+    changes.push(replaceAccount(catalog, generate))
   }
 
   const keys = edgeKeysOf(catalog)

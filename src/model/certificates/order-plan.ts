@@ -13,6 +13,7 @@ import {
   type CertificateView,
 } from './certificate.ts'
 import { servedCertificate } from './derive-credentials.ts'
+import { accountVersionOf } from './edge-keys.ts'
 import { plannedRenewalMs } from './renewal-info.ts'
 import { servedEdgeOf } from '../cluster/edge-containers.ts'
 import { edgeSettingsOf } from '../cluster/edge.ts'
@@ -84,12 +85,12 @@ export function orderableNames({ acme, names }: CertificateDemand): string[] {
 }
 
 /**
- * Hashes the ACME settings and the version of the DNS credentials, so that a change of either can
- * be noticed.
+ * Hashes the ACME settings, and the versions of the account and of the DNS credentials, so that a
+ * change of any of them can be noticed.
  */
 export function hashSettings(catalog: CatalogReader, acme: AcmeSettings): number {
   const secret = dataByName(catalog, 'secret', acme.Dns?.Secret ?? '')
-  return hash32(JSON.stringify([acme, secret?.id]))
+  return hash32(JSON.stringify([acme, secret?.id, accountVersionOf(catalog)]))
 }
 
 /** Plans the orders and the clean-up. The caller limits how many of the due orders run at once. */

@@ -35,9 +35,7 @@ const ignoredOptions = [
   'clienttimeout',
   'disablecommonname',
   'emailaddresses',
-  'keytype',
   'preferredchain',
-  'profile',
 ]
 
 /** The known options of the challenges, which need no remark if they are not translated. */
@@ -161,9 +159,14 @@ export function translateResolvers(
   const Email = options.text('acme.email')
   const hasEmail = /^[\w.+-]+@[a-z\d.-]+\.[a-z]{2,}$/i.test(Email)
   if (!hasEmail && Email !== '') options.warn('acme.email', 'is no address, and ignored')
+  const Profile = options.text('acme.profile')
+  if (!['', 'EC384'].includes(options.text('acme.keytype').toUpperCase())) {
+    options.warn('acme.keyType', 'is ignored: each renewed certificate gets a P-384 key')
+  }
   const acme: AcmeSettings = {
     ...(hasEmail && { Email }),
     ...(directory !== '' && { Directory: directory }),
+    ...(Profile !== '' && { Profile }),
     Challenge: isDns ? 'dns-01' : options.section('acme.tlschallenge') ? 'tls-alpn-01' : 'http-01',
     ...(provider && {
       Dns: {

@@ -24,6 +24,11 @@ export interface AcmeSettings {
    */
   readonly Challenge?: ChallengeType
   readonly Dns?: AcmeDnsSettings
+  /**
+   * The CA's name for the kind of certificate to order, such as `shortlived`
+   * (draft-ietf-acme-profiles). By default, the CA chooses.
+   */
+  readonly Profile?: string
 }
 
 /** The provider for DNS-01 challenges. */

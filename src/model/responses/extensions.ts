@@ -230,7 +230,7 @@ export type NodeFiles =
 export type NodePresets = Readonly<Record<string, NodeLabels>>
 
 /** The response of `POST /mesh/certificates`. */
-export interface AddedCertificate extends CreateResult {
+export interface AddedCertificate extends CreateResult, WriteResult {
   readonly Names: readonly string[]
 }
 

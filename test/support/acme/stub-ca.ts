@@ -1,6 +1,6 @@
 // An ACME server that behaves like Pebble 2.10 where that differs from Debian's: certificates have an
 // empty subject, finalize has no Location, challenges come in any order, and one kind has no token.
-import { createPrivateKey, randomBytes } from 'node:crypto'
+import { createPrivateKey, createPublicKey, randomBytes, verify, type KeyObject } from 'node:crypto'
 import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
@@ -18,6 +18,15 @@ export interface StubOrder {
   certificate?: string
   hasFailed?: boolean
   readonly replaces: string | undefined
+  readonly profile: string | undefined
+  /** The index of its account in `accounts`. */
+  readonly account: number
+}
+
+interface Jws {
+  readonly protected: string
+  readonly payload: string
+  readonly signature: string
 }
 
 /** A response that replaces the regular one. */
@@ -27,10 +36,13 @@ export interface StubProblem {
   readonly retryAfter?: string
 }
 
+const profiles = { classic: '90 days', shortlived: '6 days' }
 const problemPrefix = 'urn:ietf:params:acme:error:'
 
 export class StubCa implements AsyncDisposable {
   readonly orders: StubOrder[] = []
+  /** The public keys of the accounts. */
+  readonly accounts: KeyObject[] = []
   /** The first path segment of each POST request, such as `finalize`. */
   readonly requests: string[] = []
   /** Runs before each POST request, and may delay or replace its response. */
@@ -85,7 +97,8 @@ export class StubCa implements AsyncDisposable {
     }
     if (body === '') {
       const resources = ['newNonce', 'newAccount', 'newOrder', 'renewalInfo']
-      return send(200, Object.fromEntries(resources.map((name) => [name, `${origin}/${name}`])))
+      const urls = Object.fromEntries(resources.map((name) => [name, `${origin}/${name}`]))
+      return send(200, { ...urls, meta: { profiles } })
     }
     this.requests.push(resource)
     const problem = await this.intercept(resource)
@@ -93,18 +106,28 @@ export class StubCa implements AsyncDisposable {
       const headers = problem.retryAfter === undefined ? {} : { 'retry-after': problem.retryAfter }
       return send(problem.status, { type: problemPrefix + problem.type, detail: 'stub' }, headers)
     }
-    const encoded = (JSON.parse(body) as { payload: string }).payload
-    const payload = JSON.parse(Buffer.from(encoded, 'base64url').toString() || '{}') as {
+    const jws = JSON.parse(body) as Jws
+    const account = this.#authenticate(jws)
+    if (account === null) return send(400, { type: `${problemPrefix}badSignatureAlgorithm` })
+    const payload = JSON.parse(Buffer.from(jws.payload, 'base64url').toString() || '{}') as {
       identifiers?: { value: string }[]
       csr?: string
       replaces?: string
+      profile?: string
     }
-    if (resource === 'newAccount') return send(201, {}, { location: `${origin}/account` })
+    if (resource === 'newAccount') {
+      return send(201, {}, { location: `${origin}/account/${account}` })
+    }
     if (resource === 'newOrder') {
+      if (!Object.hasOwn(profiles, payload.profile ?? 'classic')) {
+        return send(400, { type: `${problemPrefix}invalidProfile`, detail: 'stub' })
+      }
       const name = payload.identifiers?.[0]?.value ?? ''
       const at = this.orders.push({
         name,
         replaces: payload.replaces,
+        profile: payload.profile,
+        account,
         token: randomBytes(16).toString('hex'),
         status: 'pending',
       })
@@ -112,6 +135,7 @@ export class StubCa implements AsyncDisposable {
     }
     const order = this.orders[Number(index)]
     if (order === undefined) return send(404, { type: `${problemPrefix}malformed` })
+    if (order.account !== account) return send(403, { type: `${problemPrefix}unauthorized` })
     if (resource === 'authorization') return send(200, this.#renderAuthorization(order, index))
     if (resource === 'certificate') return void res.end(order.certificate)
     if (resource === 'challenge') {
@@ -125,6 +149,23 @@ export class StubCa implements AsyncDisposable {
     }
     send(200, this.#render(Number(index)))
     if (resource === 'order' && order.status === 'processing') order.status = 'valid'
+  }
+
+  /** Returns the index of the account that has signed a request, or null if the signature is wrong. */
+  #authenticate(jws: Jws): number | null {
+    const header = Buffer.from(jws.protected, 'base64url').toString()
+    const { alg, jwk, kid } = JSON.parse(header) as { alg: string; jwk?: object; kid?: string }
+    const key = jwk
+      ? createPublicKey({ key: jwk, format: 'jwk' })
+      : this.accounts[Number(kid?.split('/').at(-1))]
+    if (key === undefined) return null
+
+    const signed = Buffer.from(`${jws.protected}.${jws.payload}`)
+    const signature = Buffer.from(jws.signature, 'base64url')
+    const hash = alg.replace('ES', 'sha')
+    if (!verify(hash, signed, { key, dsaEncoding: 'ieee-p1363' }, signature)) return null
+    const known = this.accounts.findIndex((each) => each.equals(key))
+    return known >= 0 ? known : this.accounts.push(key) - 1
   }
 
   #render(index: number): object {

@@ -40,8 +40,9 @@ export async function addCertificate(
   const KeyPem = keyFile === undefined ? ChainPem : await readText(keyFile, session.io)
   const IsDefault = flags.default === true
   const body = { ChainPem, KeyPem, IsDefault }
-  const { ID } = await session.client.call('POST /mesh/certificates', { body })
-  session.io.out(`${ID}\n`)
+  const added = await session.client.call('POST /mesh/certificates', { body })
+  printWarnings(session, added)
+  session.io.out(`${added.ID}\n`)
 }
 
 const decode = (base64: string): string => Buffer.from(base64, 'base64').toString()
@@ -65,10 +66,11 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
   await forEachItem(entries, session, async ({ name, certificate, key }) => {
     try {
       const pair = { ChainPem: decode(certificate), KeyPem: decode(key) }
-      const { Names } = await client.call('POST /mesh/certificates', {
+      const added = await client.call('POST /mesh/certificates', {
         body: { ...pair, Source: 'imported' },
       })
-      io.out(`imported ${Names.join(', ')}\n`)
+      printWarnings(session, added)
+      io.out(`imported ${added.Names.join(', ')}\n`)
     } catch (error) {
       const { exitCode, text: details } = toCommandError(error)
       if (isExpiredCertificate(error)) return io.out(`skipped ${name}: ${details.why}\n`)
@@ -92,6 +94,7 @@ const columns = {
   Status: 'STATUS',
   Issuer: 'ISSUER',
   Expires: 'EXPIRES',
+  KeyType: 'KEY',
   Error: 'ERROR',
 }
 
@@ -110,6 +113,7 @@ export async function listCertificates(
       Issuer: report.Issuer ?? '',
       Expires: report.NotAfter === undefined ? '' : relativeTime(report.NotAfter, io.nowMs()),
       NotAfter: report.NotAfter ?? '',
+      KeyType: report.KeyType ?? '',
       Error: report.LastError ?? '',
     },
   }))
@@ -133,7 +137,7 @@ export async function inspectCertificates(
   references: readonly string[],
   flags: { readonly format?: string },
 ): Promise<void> {
-  const optional = ['Issuer', 'NotAfter', 'RenewAt', 'LastError', 'NextAttemptAt']
+  const optional = ['KeyType', 'Issuer', 'NotAfter', 'RenewAt', 'LastError', 'NextAttemptAt']
   const find = (reference: string) => session.client.call('GET /mesh/certificates/{}', reference)
   await inspectEach(references, session, find, (found) =>
     printObjects(session.io, found, { ...flags, optional }),
@@ -149,6 +153,12 @@ export async function renewCertificates(
     printWarnings(session, result)
     session.io.out(`ordering ${result.Names.join(', ')}; see meshctl cert ls\n`)
   })
+}
+
+/** `cert rotate-account`: replaces the cluster's ACME account. */
+export async function rotateAccount({ client, io }: Session): Promise<void> {
+  await client.call('POST /mesh/certificates/rotate-account')
+  io.out('Replaced the ACME account. The certificates stay, and the new account renews them.\n')
 }
 
 /** `cert rm`: removes certificates. It asks first for a certificate of `cert add`, whose key may exist nowhere else. */

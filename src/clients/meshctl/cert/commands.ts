@@ -7,6 +7,7 @@ import {
   listCertificates,
   removeCertificates,
   renewCertificates,
+  rotateAccount,
 } from './cert.ts'
 import { exportCertificate } from './export.ts'
 
@@ -25,6 +26,10 @@ file, the one file gets both parts. Files that are up to date are not touched.
 Example:
   meshctl cert export mail.example.com fullchain.pem privkey.pem`
 
+const rotateAccountHelp = `
+The next order registers the new account. The old account is not closed at the
+CA. If a CAA record of yours names the old account, change that record.`
+
 /** Declares `meshctl cert` and its subcommands. */
 export function addCertCommands(program: Command, withSession: WithSession): void {
   const cert = program.command('cert').description('Manage the TLS certificates of the edge')
@@ -37,7 +42,7 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .addHelpText('after', addHelp)
     .action(withSession(addCertificate))
   withFormatFlags(cert.command('ls'), 'IDs')
-    .description('List certificates and orders, with issuer, expiry and the last error')
+    .description('List certificates and orders, with issuer, expiry, key type and the last error')
     .action(withSession(listCertificates))
   cert
     .command('inspect <certificate...>')
@@ -53,6 +58,11 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .command('renew <certificate...>')
     .description('Order certificates now, also before they are due or after a failure')
     .action(withSession(renewCertificates))
+  cert
+    .command('rotate-account')
+    .description('Replace the ACME account and its key (admins only)')
+    .addHelpText('after', rotateAccountHelp)
+    .action(withSession(rotateAccount))
   cert
     .command('rm <certificate...>')
     .description('Remove certificates (a name that a route requests is ordered again)')

@@ -255,7 +255,9 @@ export const storeSettings = (
     const secret = Acme?.Dns?.Secret
     const isNew = secret && credential && (await ensureSecret(context, secret, credential))
     try {
-      const Removed = ['Email', 'Directory', 'CaPem', 'Dns']
+      // Traefik's ACME settings replace the edge's as a whole.
+      const current = await context.client.call('GET /mesh/edge', { query: { brief: true } })
+      const Removed = Object.keys(current.Acme ?? {})
       await writeEdge(context, { ...others, ...(Acme && { Acme: { ...Acme, Removed } }) })
     } catch (error) {
       if (isNew && refusalOf(error)) await context.client.call('DELETE /secrets/{}', secret)

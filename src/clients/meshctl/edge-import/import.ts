@@ -203,7 +203,9 @@ function describe({ settings, containers, dynamicFiles, certificates }: ImportPl
         .join(', if '),
     acme:
       Acme &&
-      [Acme.Challenge, Acme.Dns?.Provider, Acme.Email, directoryOf(Acme)].filter(Boolean).join(' '),
+      [Acme.Challenge, Acme.Dns?.Provider, Acme.Email, directoryOf(Acme), Acme.Profile]
+        .filter(Boolean)
+        .join(' '),
     'dynamic files': dynamicFiles.join(' '),
     'its own labels': [...new Set(own)].join(' '),
     certificates: certificates.map(({ name }) => name).join(' '),

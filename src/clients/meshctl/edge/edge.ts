@@ -98,21 +98,24 @@ export async function inspectEdge(
  * @returns The names of the certificates that the cluster has refused.
  */
 export async function addCertificates(
-  { client, io }: Session,
+  session: Session,
   certificates: readonly NamedCertificate[],
 ): Promise<string[]> {
+  const { client, io } = session
   const refused: string[] = []
   const stored = certificates.some((it) => it.yieldsToNewer)
     ? await client.call('GET /mesh/certificates')
     : []
   for (const { name, yieldsToNewer, ...body } of certificates) {
     if (yieldsToNewer && isSuperseded(body, stored)) continue
-    await client.call('POST /mesh/certificates', { body }).catch((error: unknown) => {
+    const added = await client.call('POST /mesh/certificates', { body }).catch((error: unknown) => {
       if (refusalOf(error)?.status !== 400) throw error
       const { what, why = what } = toCommandError(error).text
       io.err(`warning: the certificate ${name} is left out: ${why}\n`)
       refused.push(name)
+      return null
     })
+    printWarnings(session, added)
   }
   return refused
 }

@@ -35,6 +35,10 @@ export const acmeOptions = (): Option[] => [
     '--acme-challenge <type>',
     'http-01, tls-alpn-01 or dns-01 (default: dns-01 with --acme-dns, else http-01)',
   ),
+  valueOption(
+    '--acme-profile <name>',
+    "Kind of certificate to order, such as shortlived (default: the CA's choice)",
+  ),
   valueOption('--acme-dns <provider>', 'DNS provider: cloudflare, rfc2136, webhook or none'),
   repeatedOption('--acme-dns-opt <key=value>', 'Option of the DNS provider; see below'),
 ]
@@ -50,6 +54,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     CaPem: flags.text('acme-ca'),
     Challenge: flags.text('acme-challenge'),
     Dns: flags.text('acme-dns'),
+    Profile: flags.text('acme-profile'),
   })
 
   // There is always a directory and a challenge, so `none` must not select those of Let's Encrypt.
@@ -58,7 +63,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
       /^(?:Directory|Challenge)$/.test(name) ? text === '' : isUnset(text),
     )
     .map(([name]) => name)
-  const { Email, Directory, CaPem, Challenge, Dns } = Object.fromEntries(
+  const { Email, Directory, CaPem, Challenge, Dns, Profile } = Object.fromEntries(
     given.filter(([name]) => !Removed.includes(name)),
   )
   if (Dns === undefined && flags.has('acme-dns-opt')) {
@@ -72,6 +77,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     ...(CaPem && { CaPem: await readText(CaPem) }),
     ...(Challenge && { Challenge: oneOf('--acme-challenge', Challenge, challengeTypes) }),
     ...(Dns && { Dns: dnsOf(Dns, flags.texts('acme-dns-opt') ?? []) }),
+    ...(Profile && { Profile }),
   }
 
   const Enabled = flags.isOn('acme')

@@ -198,6 +198,8 @@ export interface Endpoints extends DataEndpoints {
     response: { Names: readonly string[]; NotAfter: string; ChainPem: string; KeyPem: string }
   }
   'DELETE /mesh/certificates/{}': { response: null }
+  /** Replaces the key of the ACME account. The next order registers the new account. */
+  'POST /mesh/certificates/rotate-account': { response: null }
   /** Orders a certificate again. It does not wait for the CA. */
   'POST /mesh/certificates/{}/renew': { response: extensions.RenewalResult }
 

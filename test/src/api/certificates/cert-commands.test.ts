@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict'
-import { X509Certificate } from 'node:crypto'
+import { generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
 import { AcmeCluster } from '#test/support/acme/acme-cluster.ts'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
 import { waitFor } from '#test/support/eventually.ts'
@@ -34,7 +35,7 @@ test('adds, replaces, shows and removes an own certificate, and never returns it
 
   await cluster.route('web', 'x.a.test', 'b.test')
   const listing = await cluster.ok('cert', 'ls')
-  assert.match(listing, /\*\.a\.test,a\.test +own +valid +Test CA +in 89 days/)
+  assert.match(listing, /\*\.a\.test,a\.test +own +valid +Test CA +in 89 days +P-384/)
   assert.match(listing, /b\.test +self-signed +none +ACME is off/)
   const inspected = await cluster.ok('cert', 'inspect', 'x.a.test')
   assert.partialDeepStrictEqual(JSON.parse(inspected), [{ ID: id, ChainPem: second.cert }])
@@ -77,6 +78,28 @@ test('refuses a pair that cannot be served, and accepts one without names as the
     'it is the default',
     () => cluster.credentials?.defaultCertificate.keyPem === nameless.key,
   )
+})
+
+test('warns of a key that common clients refuse, and lists the type of each key', async () => {
+  await using cluster = await AcmeCluster.start()
+  const keys = {
+    'a.test': generateKeyPairSync('ml-dsa-65'),
+    'b.test': generateKeyPairSync('ec', { namedCurve: 'P-521' }),
+    'c.test': generateKeyPairSync('ec', { namedCurve: 'P-256' }),
+    'd.test': generateKeyPairSync('rsa', { modulusLength: 2048 }),
+  }
+  let warnings = ''
+  for (const [name, { privateKey }] of Object.entries(keys)) {
+    const key = privateKey.export({ type: 'pkcs8', format: 'pem' })
+    const cert = createSelfSigned(key, { commonName: name, names: [name] }, Date.now(), dayMs)
+    warnings += (await cluster.meshctl('cert', 'add', fileWith(cert + key))).err
+  }
+  assert.deepEqual(warnings.match(/\w\.test has a key of the type [\w-]+/g), [
+    'a.test has a key of the type ML-DSA-65',
+    'b.test has a key of the type P-521',
+  ])
+  const types = await cluster.ok('cert', 'ls', '--format', '{{.KeyType}}')
+  assert.deepEqual(types.split('\n'), ['ML-DSA-65', 'P-521', 'P-256', 'RSA-2048'])
 })
 
 const entry = (names: string[], fromMs?: number) => {

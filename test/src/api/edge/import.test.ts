@@ -120,6 +120,8 @@ test('one command takes the settings, the files and the certificates, and can be
       [certificatesResolvers.le.acme]
       email = "ops@a.test"
       storage = "acme.json"
+      profile = "tlsserver"
+      keyType = "RSA4096"
       dnsChallenge.provider = "cloudflare"`,
     'etc/token': 'canary-token\n',
     'etc/users': `# staff\n${htpasswd}\n`,
@@ -136,6 +138,8 @@ test('one command takes the settings, the files and the certificates, and can be
   const first = await succeeded(runImport(api, files))
   const settings = settingsOf(api)
   assert.doesNotMatch(first.out + first.err + JSON.stringify(settings), /canary|PRIVATE KEY/)
+  assert.equal(settings.Acme?.Profile, 'tlsserver')
+  assert.match(dry.out + dry.err, /keyType is ignored: each renewed certificate gets a P-384 key/)
   assert.deepEqual(settings.EntryPointDefaults, {
     web: { OtherName: 'plain', RedirectTo: 'websecure' },
     websecure: {

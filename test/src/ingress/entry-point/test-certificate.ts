@@ -1,6 +1,11 @@
-import { generateKeyPairSync, randomBytes, sign } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import * as der from '#mesh/identity/der.ts'
-import { signatureAlgorithmOf } from '#mesh/identity/key-types.ts'
+import {
+  generateKeys,
+  newKeyTypes,
+  signatureAlgorithmOf,
+  signWith,
+} from '#mesh/identity/key-types.ts'
 import { certificatePem } from '#mesh/identity/pem.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 
@@ -8,9 +13,9 @@ const dayMs = 24 * 3600 * 1000
 const subjectAltName = '2.5.29.17'
 const dnsName = 2
 
-/** Returns a self-signed P-256 certificate for `names`, with the common name `label`. */
+/** Returns a self-signed certificate for `names`, with the common name `label` and a key as meshd makes it for a site. */
 export function testCertificate(label: string, ...names: string[]): EdgeCertificate {
-  const { privateKey, publicKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const { privateKey, publicKey } = generateKeys(newKeyTypes.site)
   const algorithm = signatureAlgorithmOf(privateKey)
   const subject = der.sequence(der.set(der.sequence(der.oid(der.oids.commonName), der.utf8(label))))
   const alternatives = der.sequence(
@@ -27,7 +32,7 @@ export function testCertificate(label: string, ...names: string[]): EdgeCertific
     der.fromBytes(publicKey.export({ type: 'spki', format: 'der' })),
     der.tagged(3, der.sequence(extension)),
   )
-  const signature = der.bits(sign('sha256', der.toBytes(body), privateKey))
+  const signature = der.bits(signWith(privateKey, der.toBytes(body)))
   return {
     names,
     chainPem: certificatePem(der.toBytes(der.sequence(body, algorithm, signature))),

@@ -3,6 +3,8 @@ import { X509Certificate } from 'node:crypto'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MeshError } from '#mesh/base/mesh-error.ts'
+import { keyTypeName } from '#mesh/identity/key-types.ts'
+import { toJson, typedBody } from '#model/catalog-object.ts'
 import { ordersOf } from '#model/certificates/acme-order.ts'
 import { accountKeyOf } from '#model/certificates/edge-keys.ts'
 import { project } from '#model/kinds.ts'
@@ -39,7 +41,11 @@ test('gets a certificate with an empty subject, and renews it at two thirds', as
   ca.validate = ({ token }, type) =>
     type === 'http-01' && cluster.credentials?.httpChallenges[0]?.token === token
   await cluster.route('web', 'a.test')
-  const first = await cluster.waitFor('a.test', { Status: 'valid', Issuer: 'Stub CA' })
+  const first = await cluster.waitFor('a.test', {
+    Status: 'valid',
+    Issuer: 'Stub CA',
+    KeyType: 'P-384',
+  })
   await waitFor('it is served', () => cluster.credentials?.certificates.length === 1)
   const [served] = cluster.credentials?.certificates ?? []
   assert.equal(new X509Certificate(served?.chainPem ?? '').subject, '')
@@ -96,6 +102,71 @@ test("follows the CA's renewal window, within bounds", async (t) => {
   await cluster.ok('cert', 'rm', 'a.test')
   clock.aheadMs += 61_000
   await waitFor('its information is gone', () => catalog().list('renewal-info').length === 0)
+})
+
+test('orders with a profile, and names the offered profiles when the CA refuses one', async (t) => {
+  const { ca, cluster } = await setUp(t)
+  await cluster.ok('edge', 'update', '--acme-profile', 'short')
+  await cluster.route('web', 'a.test')
+  const { LastError } = await cluster.waitFor('a.test', { Status: 'failed' })
+  assert.match(LastError ?? '', /^invalidProfile: stub; the CA offers classic, shortlived; /)
+
+  await cluster.ok('edge', 'update', '--acme-profile', 'shortlived')
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  await cluster.ok('edge', 'update', '--acme-profile', '')
+  await cluster.ok('cert', 'renew', 'a.test')
+  await waitFor('it is issued again', () => ca.orders[1]?.status === 'valid')
+  assert.deepEqual(
+    ca.orders.map(({ profile }) => profile),
+    ['shortlived', undefined],
+  )
+})
+
+test('a new account takes over an order in progress, without a failure', async (t) => {
+  const { ca, cluster } = await setUp(t)
+  const release = hold(ca, 'finalize')
+  await cluster.route('web', 'a.test')
+  await waitFor('the order is being finalized', () => ca.count('finalize') === 1)
+  await cluster.ok('cert', 'rotate-account')
+  await waitFor('it is ordered again', () => ca.orders.length === 2)
+  release()
+
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  assert.deepEqual(ca.accounts.map(keyTypeName), ['P-384', 'P-384'])
+  assert.equal(ca.orders[1]?.account, 1)
+  assert.doesNotMatch(cluster.logged.join(), /cannot get a certificate/)
+})
+
+test('beside a manager of 1.1, the account is P-256, and cannot be replaced or get a profile', async (t) => {
+  const ca = new StubCa(Date.now)
+  const cluster = await AcmeCluster.start()
+  t.after(async () => {
+    await cluster[Symbol.asyncDispose]()
+    await ca[Symbol.asyncDispose]()
+  })
+  const { mesh } = cluster.api
+  const setVersion = (MeshVersion: string): void => {
+    const stored = mesh.view().catalog.list('node').at(-1) ?? assert.fail()
+    const node = typedBody('node', stored)
+    const body = toJson({ ...node, Description: { ...node.Description, MeshVersion } })
+    const object = { kind: 'node', id: stored.id, claims: stored.claims, body }
+    mesh.apply([{ kind: 'update', object, ifVersion: null }])
+  }
+  const errorOf = async (...args: string[]) => (await cluster.meshctl(...args)).err
+  assert.match(await errorOf('cert', 'rotate-account'), /has no ACME account/)
+
+  setVersion('1.1.0')
+  await cluster.post('/mesh/edge', { Enabled: true, Acme: await ca.listen() })
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { Status: 'valid', KeyType: 'P-384' })
+  assert.match(await errorOf('cert', 'rotate-account'), /needs meshd 1.2 on every manager/)
+  assert.match(await errorOf('edge', 'update', '--acme-profile', 'classic'), /needs meshd 1.2/)
+
+  setVersion('1.2.0')
+  await cluster.ok('cert', 'rotate-account')
+  await cluster.ok('cert', 'renew', 'a.test')
+  await waitFor('it is issued again', () => ca.orders[1]?.status === 'valid')
+  assert.deepEqual(ca.accounts.map(keyTypeName), ['P-256', 'P-384'])
 })
 
 test('renews with a plain order if the CA refuses the replacement', async (t) => {

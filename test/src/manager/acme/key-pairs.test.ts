@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { createHash, createPublicKey, verify, X509Certificate } from 'node:crypto'
 import { test } from 'node:test'
-import { createAlpnCertificate, createCsr, keyGenerator } from '#manager/acme/key-pairs.ts'
+import { createAlpnCertificate, createCsr, generateSiteKey } from '#manager/acme/key-pairs.ts'
 import * as der from '#mesh/identity/der.ts'
 
-const keyPem = keyGenerator.privateKey()
+const keyPem = generateSiteKey()
 /** Longer than a common name may be. */
 const name = `${'a'.repeat(63)}.example.test`
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
@@ -21,7 +21,7 @@ test('a CSR has an empty subject, requests one name, and is signed by its key', 
   const prefix = 'a06c306a06092a864886f70d01090e315d305b30590603551d1104523050824e'
   assert.equal(attributes, prefix + hex(Buffer.from(`*.${name}`)))
   // The BIT STRING's tag, length and count of unused bits precede the signature.
-  assert.ok(verify('sha256', der.toBytes(info), keyPem, der.toBytes(signature).subarray(3)))
+  assert.ok(verify('sha384', der.toBytes(info), keyPem, der.toBytes(signature).subarray(3)))
 })
 
 test('a TLS-ALPN-01 certificate has one name and a critical acmeIdentifier', () => {

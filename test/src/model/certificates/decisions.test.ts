@@ -43,7 +43,7 @@ const catalogOf = (...certificates: StoredCertificate[]): Catalog =>
 
 let generated = 0
 const generate: KeyGenerator = {
-  privateKey: () => 'account',
+  accountKey: () => 'account',
   ticketKey: () => `ticket ${++generated}`,
   defaultCertificate: (nowMs) => certificate('own', [`default-${nowMs}`], nowMs / dayMs),
 }

@@ -20,7 +20,7 @@ let generated = 0
 
 function refresh(cluster: FakeCluster): readonly string[] {
   const changes = refreshKeys(cluster.catalog, cluster.nowMs, {
-    privateKey: () => 'canary-account',
+    accountKey: () => 'canary-account',
     ticketKey: () => `canary-ticket ${++generated}`,
     defaultCertificate: () => ({ KeyPem: 'canary-default' }) as CertifiedKey,
   })
