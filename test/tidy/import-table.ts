@@ -11,7 +11,7 @@ export const layers: readonly (readonly string[])[] = [
 
 /**
  * The folders that may import less than their layer allows, with all that they may import from outside
- * themselves. A folder includes its subfolders. Every folder of `mesh/` has a row.
+ * themselves. A folder includes its subfolders, and a single file may be allowed too. Every folder of `mesh/` has a row.
  */
 export const importTable: Readonly<Record<string, readonly string[]>> = {
   'mesh/base': [],
@@ -55,6 +55,7 @@ export const importTable: Readonly<Record<string, readonly string[]>> = {
   // The clients also run on machines that are not nodes.
   'src/clients': [
     'mesh/base',
+    'mesh/identity/key-types.ts',
     'src/model',
     'src/platform/completion',
     'src/platform/runtime',

@@ -82,7 +82,7 @@ describe('imports', () => {
         .filter(({ path }) => isIn([folder], path))
         .flatMap(({ path, imports }) =>
           imports
-            .filter((target) => !isIn([folder, ...allowed], target))
+            .filter((target) => !allowed.includes(target) && !isIn([folder, ...allowed], target))
             .map((target) => `${path} imports ${target}`),
         ),
     )

@@ -1,9 +1,10 @@
-import { constants, generateKeyPairSync } from 'node:crypto'
+import { constants, createPublicKey } from 'node:crypto'
 import type { Socket } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
-import { createServer, type Server, type TLSSocket } from 'node:tls'
+import { createServer, type SecureContextOptions, type Server, type TLSSocket } from 'node:tls'
 import { parseHostPort, plainHost } from '#mesh/base/host-port.ts'
 import { issueTlsCertificate } from '#mesh/identity/certificate-authority.ts'
+import { generateKeys, keyTypeOf, newKeyTypes } from '#mesh/identity/key-types.ts'
 import { handshakeErrorReason } from '#mesh/identity/tls-options.ts'
 import { remoteKeyOf, type ExternalClients } from '#mesh/transport/control/control-listener.ts'
 import { RejectionLog } from '#mesh/transport/rejection-log.ts'
@@ -28,6 +29,23 @@ const renewalHint = 'an admin renews it by repeating `meshctl user add` with the
 /** Whether `text` can be a DNS name in a certificate. */
 export const isDnsName = (text: string): boolean =>
   text.length <= 253 && /^[a-z\d]([a-z\d-]{0,62})(\.[a-z\d][a-z\d-]{0,62})*$/i.test(text)
+
+/**
+ * Returns the TLS versions and algorithms for users. They are always set, because the machine's
+ * `openssl.cnf` would apply otherwise. A slash makes the server ask for the earlier group if the client
+ * supports it, even if the client has sent a key share only for a later group.
+ */
+function algorithmsFor(ca: UserCa): SecureContextOptions {
+  // The users under a CA of meshd 1.1 have P-256 keys. In TLS 1.2, OpenSSL refuses a client's
+  // certificate whose curve is not among the server's groups.
+  const hasP256Users = keyTypeOf(createPublicKey(ca.CertificatePem)) === 'P-256'
+  return {
+    // The Docker SDK for Python 5, which Debian 12 has, speaks only TLS 1.2.
+    minVersion: 'TLSv1.2',
+    ecdhCurve: `X25519MLKEM768/P-384${hasP256Users ? '/P-256' : ''}`,
+    sigalgs: 'ecdsa_secp384r1_sha384:ecdsa_secp256r1_sha256',
+  }
+}
 
 type UserListenerDeps = Pick<ApiDeps, 'node' | 'view' | 'watchView' | 'clock' | 'log'>
 type ConnectionHandler = (socket: TLSSocket, caller: Caller) => void
@@ -89,7 +107,7 @@ export class UserListener implements ExternalClients, Disposable {
       return current.server
     }
 
-    const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+    const { publicKey, privateKey } = generateKeys(newKeyTypes.user)
     const subject = {
       clusterId: node.clusterId,
       commonName: node.self,
@@ -105,6 +123,7 @@ export class UserListener implements ExternalClients, Disposable {
       ),
       key: privateKey.export({ type: 'pkcs8', format: 'pem' }),
       ca: ca.CertificatePem,
+      ...algorithmsFor(ca),
       ALPNProtocols: ['http/1.1'],
       requestCert: true,
       // `#admit` rejects, so that the reason reaches the log.

@@ -10,7 +10,7 @@ import {
   earliestExpiryMs,
   issueTlsCertificate,
 } from '#mesh/identity/certificate-authority.ts'
-import { newKeyTypes } from '#mesh/identity/key-types.ts'
+import { acceptedKeyTypes, hasKeyType, newKeyTypes } from '#mesh/identity/key-types.ts'
 import { deleteChange, getBody, nameClaim, toJson } from '#model/catalog-object.ts'
 import {
   roleFlagsOf,
@@ -233,10 +233,11 @@ const findUsers = (catalog: CatalogReader, name: string): ApiUser[] =>
 
 function parsePublicKey(pem: string): Uint8Array {
   const key = orNull(() => createPublicKey(pem))
-  if (key?.asymmetricKeyDetails?.namedCurve === 'prime256v1') {
+  if (key !== null && hasKeyType(key, acceptedKeyTypes.user)) {
     return key.export({ type: 'spki', format: 'der' })
   }
-  throw badRequest('invalid user: PublicKeyPem must be a P-256 public key')
+  const types = acceptedKeyTypes.user.join(' or ')
+  throw badRequest(`invalid user: PublicKeyPem must be a ${types} public key`)
 }
 
 /**

@@ -1,8 +1,8 @@
 // `meshctl user`. A user's private key is generated here, and is never sent or printed.
-import { generateKeyPairSync } from 'node:crypto'
 import { existsSync, mkdirSync, rmdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
+import { generateKeys, newKeyTypes } from '#mesh/identity/key-types.ts'
 import type { CreatedUser } from '#model/responses/extensions.ts'
 import { parseGoDuration, humanDuration } from '#model/formats/units.ts'
 import type { UserRole } from '#model/cluster/user.ts'
@@ -43,15 +43,11 @@ export async function addUser(session: Session, name: string, flags: AddFlags): 
   }
 
   // The key is saved first, so that no certificate is issued for a key that cannot be stored.
-  const { publicKey, privateKey } = generateKeyPairSync('ec', {
-    namedCurve: 'P-256',
-    publicKeyEncoding: { type: 'spki', format: 'pem' },
-    privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
-  })
+  const { publicKey, privateKey } = generateKeys(newKeyTypes.user)
   const isNew = !existsSync(directory)
   try {
     mkdirSync(directory, { recursive: true, mode: 0o700 })
-    saveFile(keyPath, privateKey, 'fail')
+    saveFile(keyPath, privateKey.export({ type: 'pkcs8', format: 'pem' }), 'fail')
   } catch (error) {
     throw fileError(`cannot write ${keyPath}`, error)
   }
@@ -61,7 +57,7 @@ export async function addUser(session: Session, name: string, flags: AddFlags): 
     Name: name,
     Role,
     Stacks,
-    PublicKeyPem: publicKey,
+    PublicKeyPem: publicKey.export({ type: 'spki', format: 'pem' }),
     ValiditySeconds: seconds,
     Hosts,
   }
