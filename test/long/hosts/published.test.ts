@@ -74,7 +74,7 @@ describe('a published release', { skip }, () => {
   const asPublisher = (script: string) => runAsPublisher(publisherHome, script)
 
   async function createKey(name: string): Promise<string> {
-    const script = `gpg --batch --status-fd 1 --passphrase '' --quick-generate-key ${name} ed25519 sign never`
+    const script = `gpg --batch --status-fd 1 --passphrase '' --quick-generate-key ${name} rsa4096 sign never`
     return /KEY_CREATED \w (\w+)/.exec(await outputOf(asPublisher(script)))?.[1] ?? ''
   }
 
