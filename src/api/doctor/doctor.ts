@@ -1,4 +1,5 @@
 // Handlers for `/mesh/doctor`.
+import { createPublicKey } from 'node:crypto'
 import * as z from 'zod'
 import { assembleReport, runCheck } from '#manager/health/diagnose.ts'
 import { judgeReachability } from '#manager/health/reachability-rules.ts'
@@ -7,15 +8,19 @@ import { expiriesOf } from '#manager/notify/expiries.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { asData, isFault, printable } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { earliestExpiryMs } from '#mesh/identity/certificate-authority.ts'
-import { certifiedKeyType } from '#mesh/identity/key-types.ts'
+import { certifiedKeyType, keyTypeOf } from '#mesh/identity/key-types.ts'
 import { listRestrictedServices } from '#model/calls/enforcement.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
+import { accountKeyOf } from '#model/certificates/edge-keys.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { diskFaultOf } from '#model/cluster/disk-fault.ts'
+import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { refusedNameOf } from '#model/cluster/node-names.ts'
 import { maxObservedSwarmServices } from '#model/cluster/swarm-import.ts'
+import { userCaOf } from '#model/cluster/user.ts'
 import {
   clusterPortKinds,
   engineDefects,
@@ -385,6 +390,7 @@ async function examine(context: ApiContext): Promise<Examination> {
     appliedIndex,
     caNotAfterMs: earliestExpiryMs([cluster?.CaCertificatePem, cluster?.CaIntermediatePem]),
     caKeyType: cluster && certifiedKeyType(cluster.CaCertificatePem),
+    ...keyTypesInUse(catalog),
     expiries: isManager ? expiriesOf(catalog) : undefined,
     edgeCertificates: context.isManager
       ? reportCertificates(catalog, demandOf({ ...context.localView(), catalog }), nowMs)
@@ -445,4 +451,16 @@ async function askNode(context: ApiContext, id: NodeId, appliedIndex: number): P
     uncertaintyMs: (outboundMs + inboundMs) / 2,
   }
   return { kind: 'observed', observation, clock }
+}
+
+/** Returns the key types of the users' CA and of the ACME account, as far as the cluster uses them. */
+function keyTypesInUse(
+  catalog: CatalogReader,
+): Pick<Examination, 'userCaKeyType' | 'accountKeyType'> {
+  const userCa = catalog.list('user').length > 0 ? userCaOf(catalog) : undefined
+  const accountKeyPem = edgeSettingsOf(catalog)?.Acme && accountKeyOf(catalog)
+  return {
+    userCaKeyType: userCa && certifiedKeyType(userCa.CertificatePem),
+    accountKeyType: accountKeyPem && keyTypeOf(createPublicKey(accountKeyPem)),
+  }
 }

@@ -56,11 +56,19 @@ export const certificatesCheck: DoctorCheck = {
  * Names the keys of the type that meshd no longer generates, and how to replace them. They still
  * work, so they are no finding. A worker's catalog lacks the types of other nodes' keys.
  */
-function noteOldKeys({ view, caKeyType, hasQuorum }: Examination): string[] {
+function noteOldKeys(examination: Examination): string[] {
+  const { view, hasQuorum, caKeyType, userCaKeyType, accountKeyType } = examination
   const nodes = hasQuorum === null ? [] : nodesWithKeyType(view.catalog, oldKeyType)
   const caNote = `the cluster's CA has a ${oldKeyType} key; \`meshctl swarm ca --rotate\` replaces it`
   const nodeNote = `the keys of ${listOf(nodes)} are ${oldKeyType}; a node gets a new key when it leaves and joins again`
-  return [...(caKeyType === oldKeyType ? [caNote] : []), ...(nodes.length > 0 ? [nodeNote] : [])]
+  const userNote = `the users' CA has a ${oldKeyType} key; to replace it, remove all users, and add them again`
+  const accountNote = `the ACME account has a ${oldKeyType} key; \`meshctl cert rotate-account\` replaces it`
+  return [
+    ...(caKeyType === oldKeyType ? [caNote] : []),
+    ...(nodes.length > 0 ? [nodeNote] : []),
+    ...(userCaKeyType === oldKeyType ? [userNote] : []),
+    ...(accountKeyType === oldKeyType ? [accountNote] : []),
+  ]
 }
 
 function checkCertificates(examination: Examination): Finding[] {

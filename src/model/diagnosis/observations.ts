@@ -471,6 +471,10 @@ export interface Examination {
   readonly caNotAfterMs: number
   /** The type of the root CA's key, such as `ML-DSA-65`. */
   readonly caKeyType?: string | null | undefined
+  /** The type of the key of the users' CA. Absent without users, and on a worker. */
+  readonly userCaKeyType?: string | null | undefined
+  /** The type of the ACME account's key. Absent while ACME is off, and on a worker. */
+  readonly accountKeyType?: string | null | undefined
   /** When the certificates of users and the stored CAs expire. Absent on a worker. */
   readonly expiries?: readonly Expiry[] | undefined
   readonly edgeCertificates: readonly CertificateReport[]
