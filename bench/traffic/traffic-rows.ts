@@ -142,7 +142,8 @@ export const trafficRows: readonly TrafficRow[] = [
     workload: requests(upload, 6, '-c2'),
   },
 
-  { id: 'handshake', name: 'A full handshake', maxRatio: 1.1, workload: handshakes('full') },
+  // Node's OpenSSL lacks the optimised code for P-384, which Go has. With P-256, the limit was 1.1.
+  { id: 'handshake', name: 'A full handshake', maxRatio: 1.8, workload: handshakes('full') },
   { id: 'resumed', name: 'A resumed handshake', maxRatio: 1.1, workload: handshakes('resumed') },
   {
     id: 'visit-login',
