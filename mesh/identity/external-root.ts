@@ -1,6 +1,6 @@
 import { createPrivateKey, X509Certificate, type KeyObject } from 'node:crypto'
 import { orNull } from '../base/mesh-error.ts'
-import { maxCertificateBytes } from '../wire/join-message.ts'
+import { maxCertificateBytes } from '../wire/certificate-limits.ts'
 import type { SigningCa } from './certificate-authority.ts'
 import { readCertificateParts, type CertificateParts } from './certificate-parts.ts'
 import { acceptedKeyTypes, hasKeyType } from './key-types.ts'

@@ -1,7 +1,7 @@
 import { X509Certificate } from 'node:crypto'
 import { isId, nodeId, type NodeId, type NodeRole } from '../base/ids.ts'
 import { orNull } from '../base/mesh-error.ts'
-import { maxCertificateBytes, maxChainLength } from '../wire/join-message.ts'
+import { maxCertificateBytes, maxChainLength } from '../wire/certificate-limits.ts'
 import { issuedAtMs } from './certificate-authority.ts'
 import { keyDigest } from './pem.ts'
 

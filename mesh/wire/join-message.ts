@@ -2,6 +2,7 @@
 import * as z from 'zod'
 import { isId } from '../base/ids.ts'
 import { isJsonObject, type JsonObject } from '../base/json.ts'
+import { maxCertificateBytes, maxChainLength } from './certificate-limits.ts'
 import { hostPortText, memberAddress, nodeIdText } from './member-address.ts'
 import { encodeJson, isNestedWithin } from './frames.ts'
 
@@ -14,17 +15,10 @@ export const maxJoinRequestBytes = 64 * 1024
 export const maxJoinReplyBytes = 1024 * 1024
 /** Most managers that a joining node dials to check its path to them. It dials them all at once. */
 export const maxManagersProbed = 9
-/**
- * Largest certificate that a node accepts, as DER. With ML-DSA-65, one of ours has 5.8 kB. A chain
- * of nine must stay below the 100 kB that OpenSSL allows.
- */
-export const maxCertificateBytes = 8192
 /** Length in base64 that no key or signature exceeds, because a certificate holds one of each. */
 export const maxKeyTextLength = Math.ceil(maxCertificateBytes / 3) * 4
 /** PEM adds two marker lines, and a line break after every 64 characters. */
 const maxPemLength = maxKeyTextLength + 512
-/** Most certificates from a leaf to a root, with an intermediate and the cross certificates. */
-export const maxChainLength = 8
 const maxDescriptionBytes = 16 * 1024
 const maxDescriptionLevels = 32
 
