@@ -261,6 +261,8 @@ export interface Task {
   readonly NotBefore?: string
   /** Extension: the number of consecutive quick failures in the slot just before this task. */
   readonly Restarts?: number
+  /** Extension: as `Restarts`, but it also counts exits with 0, which add no back-off. */
+  readonly QuickExits?: number
   /** Extension: an update created the task, so its outcome decides whether the update continues. */
   readonly IsUpdate?: true
   /**

@@ -239,6 +239,7 @@ export const disruptionsSchema: z.ZodType<readonly Disruption[]> = z
       BegunWaits: count,
       EndedWaits: count,
       LongestWaitMs: count,
+      FailedRequests: count,
     }),
   )
   .max(maxDisruptedServices)

@@ -373,8 +373,9 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
       const isExcepted = this.#hasLostTask || this.bucket === previewBucket
       this.#mayWait = !isExcepted && this.#lastFailure !== 'exhausted' && this.#handler.mayWait
       const isUnreported = upstream.readiness?.state === 'ready' || this.#hasSilentHost
-      if (this.#mayWait && isUnreported) upstream.waitPeriod.onNoHost(sinceMs)
+      if (this.#mayWait && isUnreported) upstream.waitPeriod.beginOutage(sinceMs)
     }
+    upstream.waitPeriod.onNoHost(nowMs)
     if (nowMs >= this.#deadlineOf(sinceMs)) return this.#fail(this.#failure)
     if (!isNew) return
 
@@ -431,6 +432,8 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
   }
 
   #fail(failure: ConnectFailure): void {
+    const { waitPeriod, serviceId: ServiceID } = this.#requireRoute().upstream
+    if (waitPeriod.isDown) this.#deps.routes.disruptions.add({ ServiceID, FailedRequests: 1 })
     this.#stopConnecting()
     this.#handler.onConnectFailed(failure)
   }

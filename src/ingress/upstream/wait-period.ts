@@ -18,6 +18,7 @@ export class WaitPeriod {
   #hasAccepted = false
   /** The end of the current or last period. Null while there is no outage. */
   #endsAtMs: number | null = null
+  #noHostAtMs = 0
 
   /**
    * Follows a route table. Every thread gets the table, so all begin a period at the same time.
@@ -51,12 +52,22 @@ export class WaitPeriod {
 
   /**
    * Begins the period of an outage that only a client notices: a listed task does not accept, or its
-   * node does not answer. A period that has begun stays.
+   * node does not answer. A period that has begun stays, unless no client saw its outage last to the
+   * end. The task may then have recovered without a visitor.
    *
    * @param sinceMs - When the client began to look for a task.
    */
-  onNoHost(sinceMs: number): void {
-    this.#endsAtMs ??= sinceMs + periodMs
+  beginOutage(sinceMs: number): void {
+    const endsAtMs = this.#endsAtMs ?? -Infinity
+    const hasRunOut = this.#noHostAtMs >= endsAtMs - shortWaitMs
+    if (this.#endsAtMs === null || (sinceMs > endsAtMs && !hasRunOut)) {
+      this.#endsAtMs = sinceMs + periodMs
+    }
+  }
+
+  /** Notes that a client has looked for a host, and has found none. */
+  onNoHost(nowMs: number): void {
+    this.#noHostAtMs = nowMs
   }
 
   onConnected(): void {

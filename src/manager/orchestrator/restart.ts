@@ -27,6 +27,7 @@ export type TaskStart =
       readonly kind: 'after'
       readonly delayMs: number
       readonly failures: number
+      readonly quickExits: number
       /** The error of the previous task. */
       readonly err?: string
       readonly cause?: TaskCause
@@ -76,6 +77,7 @@ export function decideRestart(
     kind: 'after',
     delayMs: isFirstCrash && isDefaultDelay ? 0 : delayMs + restartBackoffMs(failures),
     failures,
+    quickExits: countQuickExits(last),
     ...(err !== undefined && { err }),
     ...(cause !== undefined && { cause }),
   }
@@ -112,10 +114,18 @@ const initialBackoffMs = 1_000
  */
 const maxBackoffMs = 60_000
 
+/** Whether a task has ended within its first minute, and no shutdown of its engine was the cause. */
+const hasExitedQuickly = (task: TaskView): boolean =>
+  runTimeMs(task) < minStableRunMs && !wasInterrupted(task)
+
+/** Counts the consecutive quick exits in a slot, with any exit code, up to and including `last`. */
+const countQuickExits = (last: TaskView): number =>
+  hasExitedQuickly(last) ? (last.body.QuickExits ?? 0) + 1 : 0
+
 /** Counts the consecutive quick failures in a slot, up to and including `last`. */
 function countQuickFailures(last: TaskView): number {
-  const isFailure = (last.state === 'failed' && !wasInterrupted(last)) || last.state === 'rejected'
-  return isFailure && runTimeMs(last) < minStableRunMs ? (last.body.Restarts ?? 0) + 1 : 0
+  const isFailure = last.state === 'failed' || last.state === 'rejected'
+  return isFailure && hasExitedQuickly(last) ? (last.body.Restarts ?? 0) + 1 : 0
 }
 
 /**

@@ -89,12 +89,13 @@ const traitsOf = memoize(({ body, labels }: ServiceView) => ({
 const usesLabels = (text: string): boolean => text.includes('{{') && text.includes('.Labels')
 
 function afterFailure(
-  { delayMs, failures, err, cause }: Extract<TaskStart, { readonly kind: 'after' }>,
+  { delayMs, failures, quickExits, err, cause }: Extract<TaskStart, { readonly kind: 'after' }>,
   nowMs: number,
-): Pick<Task, 'NotBefore' | 'Restarts' | 'PreviousErr' | 'PreviousCause'> {
+): Pick<Task, 'NotBefore' | 'Restarts' | 'QuickExits' | 'PreviousErr' | 'PreviousCause'> {
   return {
     ...(delayMs > 0 && { NotBefore: formatRfc3339(nowMs + delayMs) }),
     ...(failures > 0 && { Restarts: failures }),
+    ...(quickExits > 0 && { QuickExits: quickExits }),
     ...(err !== undefined && { PreviousErr: err }),
     ...(cause !== undefined && { PreviousCause: cause }),
   }

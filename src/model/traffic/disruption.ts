@@ -14,6 +14,8 @@ export interface Disruption {
   readonly BegunWaits: number
   readonly EndedWaits: number
   readonly LongestWaitMs: number
+  /** The requests and connections that have failed because no task was ready, after a wait or at once. */
+  readonly FailedRequests: number
 }
 
 /** An entry of `GET /mesh/disruptions`: the sum over the nodes that have answered. */
@@ -32,6 +34,7 @@ const noFigures = {
   BegunWaits: 0,
   EndedWaits: 0,
   LongestWaitMs: 0,
+  FailedRequests: 0,
 }
 
 /** Sums figures by service, in bounded memory. */
@@ -56,6 +59,7 @@ export class DisruptionTable {
       BegunWaits: sum.BegunWaits + added.BegunWaits,
       EndedWaits: sum.EndedWaits + added.EndedWaits,
       LongestWaitMs: Math.max(sum.LongestWaitMs, added.LongestWaitMs),
+      FailedRequests: sum.FailedRequests + added.FailedRequests,
     })
   }
 

@@ -324,7 +324,7 @@ function configOf(
       ...(open.length > 0 ? open : closed),
       ...serverEndpoints(upstream, settings, input),
     ],
-    ...readinessOf(input.view, services, { protocol, isOpen: open.length > 0 }),
+    ...readinessOf(input, services, { protocol, isOpen: open.length > 0 }),
     ...(lingering.length > 0 && { lingering }),
   }
 }

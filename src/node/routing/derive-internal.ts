@@ -4,14 +4,13 @@ import { internalPortsOf, isInternalRoute } from '#model/cluster/internal-ports.
 import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import { limitedOptions } from '#model/labels/limits.ts'
 import { nodesOf } from '#model/node.ts'
-import type { ClusterView } from '#model/observed.ts'
 import { servingById, type ServiceView } from '#model/service.ts'
 import { portsOfTask } from '#model/task-ports.ts'
 import { taskById, type TaskView } from '#model/task.ts'
 import { internalUpstreamKey } from '#wire/tables/route-table.ts'
 import type { EdgeUpstreamConfig, LocalTask, RouteTable } from '#wire/tables/route-table.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
-import { reuse } from './change-tracker.ts'
+import { reuse, type RouteInput } from './change-tracker.ts'
 import { controlOf, targetState, type ServingTasks } from './serving-tasks.ts'
 import { readinessOf } from './upstream-readiness.ts'
 
@@ -32,11 +31,11 @@ export class InternalUpstreams {
   }
 
   /** Recomputes the upstreams of these services. */
-  update(view: ClusterView, services: Iterable<string>, serving: ServingTasks): void {
+  update(input: RouteInput, services: Iterable<string>, serving: ServingTasks): void {
     for (const id of services) {
       const before = this.#byService.get(id) ?? []
-      const service = servingById(view.catalog, id)
-      const after = reuse(before, service ? upstreamsOf(view, service, serving) : [])
+      const service = servingById(input.view.catalog, id)
+      const after = reuse(before, service ? upstreamsOf(input, service, serving) : [])
       if (after === before) continue
       this.#joined = null
       if (after.length === 0) this.#byService.delete(id)
@@ -55,7 +54,7 @@ export class InternalUpstreams {
   }
 }
 
-function upstreamsOf(view: ClusterView, service: ServiceView, serving: ServingTasks): Upstreams {
+function upstreamsOf(input: RouteInput, service: ServiceView, serving: ServingTasks): Upstreams {
   const { id: serviceId, name: serviceName, mesh } = service
   return internalPortsOf(service).map((port) => {
     const byState = Map.groupBy(serving(serviceId), (task) => targetState(task, 'tcp', port))
@@ -70,8 +69,8 @@ function upstreamsOf(view: ClusterView, service: ServiceView, serving: ServingTa
       scheme: 'http',
       options: mesh.prefersLocal ? { ...options, prefer: 'local' } : options,
       endpoints: tasks.map(({ endpoint }) => ({ ...endpoint, targetPort: port })),
-      ...readinessOf(view, [serviceId], { protocol: 'tcp', isOpen: byState.has('open') }),
-      ...controlOf(view.catalog, serviceId),
+      ...readinessOf(input, [serviceId], { protocol: 'tcp', isOpen: byState.has('open') }),
+      ...controlOf(input.view.catalog, serviceId),
     }
   })
 }

@@ -110,7 +110,7 @@ export class RouteDeriver {
       return taskGroupsOf(view, id, healthOf, self)[group]
     }
     this.#updateListeners(input, services, serving)
-    this.#internal.update(view, services, serving)
+    this.#internal.update(input, services, serving)
     if (changes === null || changes.nodes.size > 0 || this.#peers.some(isSilent)) {
       this.#peers = reuse(this.#peers, derivePeers(input))
     }
@@ -198,7 +198,7 @@ export class RouteDeriver {
     for (const id of ids) {
       const before = this.#listenersOf.get(id) ?? []
       this.#trusting.delete(id)
-      const after = listenersOf(input.view, id, serving, this.#localNode).map((listener, at) =>
+      const after = listenersOf(input, id, serving, this.#localNode).map((listener, at) =>
         reuse(before[at], this.#withoutContainers(input, listener)),
       )
       if (after.length === 0) this.#listenersOf.delete(id)
@@ -236,12 +236,12 @@ const byPort = (left: ListenerConfig, right: ListenerConfig): number =>
   compareText(left.serviceId, right.serviceId)
 
 function listenersOf(
-  view: ClusterView,
+  input: RouteInput,
   id: string,
   serving: ServingTasks,
   node: NodeView | undefined,
 ): ListenerConfig[] {
-  const { catalog } = view
+  const { catalog } = input.view
   if (id === edgeOwner) {
     return entryPointListeners(catalog, node?.id ?? '').map((listener) => ({
       ...listener,
@@ -254,7 +254,7 @@ function listenersOf(
   return deriveListeners(service, serving(id), node).map((listener) => {
     const { protocol, endpoints, closedTargets } = listener
     const isOpen = endpoints.length > 0 && closedTargets?.isFallback !== true
-    return { ...listener, ...readinessOf(view, [id], { protocol, isOpen }), ...control }
+    return { ...listener, ...readinessOf(input, [id], { protocol, isOpen }), ...control }
   })
 }
 

@@ -3,9 +3,10 @@ import { taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { servingById } from '#model/service.ts'
 import { hasEnded, isUnstarted, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
 import type { UpstreamReadiness } from '#wire/tables/route-table.ts'
+import { healthIn, type RouteInput } from './change-tracker.ts'
 
-/** After this many quick failures in a row, the next task of a slot will probably fail too. */
-const crashLoopFailures = 2
+/** After this many quick exits in a row, the next task of a slot will probably exit too. */
+const crashLoopExits = 2
 
 const ready: UpstreamReadiness = { state: 'ready' }
 
@@ -16,13 +17,14 @@ const ready: UpstreamReadiness = { state: 'ready' }
  * @param isOpen - A task of the upstream has accepted a connection on its port.
  */
 export function readinessOf(
-  view: ClusterView,
+  input: RouteInput,
   serviceIds: readonly string[],
   { protocol, isOpen }: { readonly protocol: string; readonly isOpen: boolean },
 ): { readonly readiness?: UpstreamReadiness } {
   if (protocol === 'udp' || serviceIds.length === 0) return {}
   if (isOpen) return { readiness: ready }
 
+  const { view } = input
   const wanted = serviceIds.filter((id) => shouldHaveTasks(view, id))
   if (wanted.length === 0) return { readiness: { state: 'stopped' } }
 
@@ -31,7 +33,7 @@ export function readinessOf(
     .flatMap((id) => tasksOfService(view.catalog, id))
     .filter(({ node }) => node !== null)
   const runnable = assigned.filter(({ isRunnable }) => isRunnable)
-  const expected = runnable.filter((task) => !task.body.IsLost && !isInCrashLoop(view, task))
+  const expected = runnable.filter((task) => !isLost(input, task) && !isInCrashLoop(view, task))
 
   // Without a runnable task, the next task waits for a node or for its volume. After a rejection, it
   // waits for a back-off.
@@ -49,9 +51,19 @@ function shouldHaveTasks({ catalog }: ClusterView, serviceId: string): boolean {
   return mode?.kind === 'global' || (mode?.kind === 'replicated' && mode.replicas > 0)
 }
 
-/** Whether a task follows quick failures, and has not shown that it does better. */
+/**
+ * Whether a task's node counts as lost. For a task that can move, the leader's verdict decides, because
+ * it comes together with the successor. The leader never marks a task that cannot move.
+ */
+function isLost(input: RouteInput, { body, node, serviceId }: TaskView): boolean {
+  const isNeverMoved = servingById(input.view.catalog, serviceId)?.mesh.rescheduleMs === Infinity
+  const staysOnNode = isNeverMoved || Boolean(body.KeptVolumes?.length)
+  return body.IsLost === true || (staysOnNode && node !== null && healthIn(input, node) === 'lost')
+}
+
+/** Whether a task follows quick exits, and has not shown that it does better. */
 function isInCrashLoop({ observed }: ClusterView, task: TaskView): boolean {
-  if ((task.body.Restarts ?? 0) < crashLoopFailures) return false
+  if ((task.body.QuickExits ?? 0) < crashLoopExits) return false
 
   // The task keeps its count for life. If it has just ended, the count of its successor decides.
   const record = taskRecordOf(observed, task)

@@ -36,8 +36,8 @@ export async function converge(
 
   if (!hasEnded) throw view.interruptError()
   for (const warning of wait.volumeWarnings) session.io.err(`warning: ${warning}\n`)
-  await throwIfFailed(session.io, [wait], routes)
   await printDisruptions(session, [wait], options)
+  await throwIfFailed(session.io, [wait], routes)
   await view.printOutcome()
 }
 

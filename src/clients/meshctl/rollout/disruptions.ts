@@ -19,7 +19,8 @@ interface ServiceDisruption extends ApiDisruption {
 
 /**
  * Prints how long the clients of updated services have waited for a task, and how many responses the
- * drains have cut off. A start-first update completes while its old tasks still drain, so this first waits for their responses, if there are any.
+ * drains have cut off. A start-first update completes while its old tasks still drain, so this
+ * first waits for their responses, if there are any.
  */
 export async function printDisruptions(
   session: Session,
@@ -75,8 +76,14 @@ function printDisruption({ io }: Session, row: ServiceDisruption, isQuiet: boole
   const open = Math.max(0, row.DrainingResponses)
   const cut = row.CutResponses + (row.HasStoppingTask ? 0 : open)
   if (cut > 0) {
-    const hint = 'to give responses more time, set the label mesh.drain, as in mesh.drain=2m'
-    io.err(`warning: ${Name}: the drain cut off ${countOf(cut, 'response')}; ${hint}\n`)
+    const hint = 'to give responses more time, set the label mesh.drain, as in mesh.drain=20s'
+    const price =
+      row.EndedWaits > 0 ? '; new requests wait during that drain, and fail after 30 s' : ''
+    io.err(`warning: ${Name}: the drain cut off ${countOf(cut, 'response')}; ${hint}${price}\n`)
+  }
+  if (row.FailedRequests > 0) {
+    const failed = countOf(row.FailedRequests, 'request')
+    io.err(`warning: ${Name}: ${failed} failed because no task was ready\n`)
   }
 
   if (isQuiet) return

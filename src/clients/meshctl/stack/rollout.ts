@@ -134,11 +134,12 @@ class Rollout {
     // The failure of a service that others need only optionally still fails the command.
     const waits = waitsOf(entries)
     if (routes.failure || waits.some(({ failure }) => failure)) this.#warnOfPartialDeploy(entries)
+    const { isDetached, isQuiet } = this.#options
+    const updates = isDetached ? [] : waitsOf(entries.filter(isServiceUpdate))
+    await printDisruptions(this.#session, updates, this.#options)
     await throwIfFailed(io, waits, routes)
 
-    if (this.#options.isDetached) return
-    await printDisruptions(this.#session, waitsOf(entries.filter(isServiceUpdate)), this.#options)
-    if (this.#options.isQuiet) return
+    if (isDetached || isQuiet) return
     io.out(`stack ${this.#stack} converged\n`)
     const nodes = await client.call('GET /nodes')
     const deployed = waits.flatMap(({ state }) =>

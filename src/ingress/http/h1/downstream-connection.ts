@@ -55,9 +55,9 @@ const lingerIdleMs = 5000
 const maxLingerMs = 30_000
 /**
  * A FIN that follows the client's last byte by this long means that the client has given up. A client
- * that half-closes and waits for the response sends both together, or one retransmission apart.
+ * that half-closes and waits for the response sends both together.
  */
-const giveUpGapMs = 250
+const giveUpGapMs = 100
 /**
  * How much of a body is read ahead while its request is unsent. The FIN of a client that gives up
  * comes after the body.
@@ -293,7 +293,12 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   resume(): void {
     const wasBlind = !this.#isReading && !this.isHalfClosed && this.requestBody.dataBytes === 0
-    if (wasBlind && this.#exchange.wasPending) this.#mayHaveMissedFin = true
+    if (wasBlind && this.#exchange.wasPending) {
+      // The head has not left yet, so the task gets nothing of this request.
+      if (this.connection.hasPeerClosed === true) return this.reset()
+      this.#mayHaveMissedFin = true
+    }
+
     this.#isBodyPaused = false
     this.#process()
   }

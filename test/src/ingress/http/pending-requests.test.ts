@@ -89,6 +89,9 @@ test('after the period, the waiting requests get 503, and so does a new request 
   clock.advance(10_200)
   assert.deepEqual([statusOf(await early), statusOf(await late)], [503, 503])
   assert.equal(statusOf(await sendRaw(proxy, get())), 503)
+
+  const [{ EndedWaits, FailedRequests } = assert.fail()] = proxy.routes.disruptions.rows
+  assert.deepEqual([EndedWaits, FailedRequests], [2, 3])
 })
 
 test('a request outlasts two periods if new tasks start, and then fails although its dial hangs', async () => {
@@ -231,10 +234,12 @@ for (const bytes of [50_000, 1_000_000]) {
     await untilPending(2)
     await pause(2000)
     leaving.end()
+    await runLoop()
 
     const task = await startNextTask()
     assert.deepEqual((await advanceUntil(Promise.all(responses))).map(statusOf), [NaN, 200])
     assert.equal(task.received.filter((request) => request.endsWith('.')).length, 1)
+    if (bytes < 100_000) assert.equal(task.requests, 1, 'nor its head, if the kernel has the FIN')
   })
 }
 

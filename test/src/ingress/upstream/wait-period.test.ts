@@ -40,21 +40,22 @@ test('a service that is started, or leaves a crash loop, gets a period', () => {
 
 test('an outage that a client meets first has one period, whatever the table says later', () => {
   const period = periodAfter([0, ready])
-  period.onNoHost(100_000)
-  period.onNoHost(101_000)
+  period.beginOutage(100_000)
+  period.beginOutage(101_000)
   period.update(starting(3), 103_000, false)
   assert.equal(deadlineAt(period, 104), 130)
 })
 
 test('a task that is listed but refuses for good gets one period, and a connection ends that outage', () => {
   const period = periodAfter([0, ready])
-  period.onNoHost(100_000)
+  period.beginOutage(100_000)
+  period.onNoHost(129_900)
   period.update(ready, 150_000, false)
-  period.onNoHost(200_000)
+  period.beginOutage(200_000)
   assert.equal(deadlineAt(period, 200), 130)
 
   period.onConnected()
-  period.onNoHost(300_000)
+  period.beginOutage(300_000)
   assert.equal(deadlineAt(period, 300), 330)
 })
 
@@ -72,6 +73,14 @@ test('after the start of the ingress, every port gets one period', () => {
 
 test('a stand-alone container is waited for while its node is silent', () => {
   const period = periodAfter([0, undefined])
-  period.onNoHost(100_000)
+  period.beginOutage(100_000)
   assert.deepEqual([deadlineAt(period, 100, true), deadlineAt(period, 100)], [130, 101])
+})
+
+test('an outage whose clients all gave up early says nothing about the next outage', () => {
+  const period = periodAfter([0, ready])
+  period.beginOutage(100_000)
+  period.onNoHost(103_000)
+  period.beginOutage(200_000)
+  assert.equal(deadlineAt(period, 200), 230)
 })

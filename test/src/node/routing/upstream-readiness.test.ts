@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { Revision } from '#mesh/base/revision.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import type { ServiceSpec } from '#model/docker.ts'
@@ -45,12 +47,12 @@ class Site {
     return tcp?.readiness
   }
 
-  /** Fails the current task after it has run for this long, and lets the leader replace it. */
-  crash(afterMs: number): void {
+  /** Ends the current task after it has run for this long, and lets the leader replace it. */
+  crash(afterMs: number, state: 'failed' | 'complete' = 'failed'): void {
     this.fake.advance(10_000)
     this.fake.converge()
     this.fake.advance(afterMs)
-    this.fake.report(this.task, 'failed')
+    this.fake.report(this.task, state)
     assert.equal(this.readiness?.state, 'starting', 'until the leader has decided')
     this.fake.pass()
   }
@@ -75,6 +77,23 @@ test('two quick failures in a row end the waiting, until a task has run for a mi
 
   site.crash(61_000)
   assert.equal(site.readiness?.state, 'starting')
+})
+
+test('so do two quick exits with 0', () => {
+  const site = new Site()
+  site.crash(0, 'complete')
+  site.crash(0, 'complete')
+  assert.equal(site.readiness?.state, 'failed')
+})
+
+test('a task that cannot move is waited for only until its node is lost', () => {
+  const site = new Site({ Labels: { 'mesh.reschedule': 'none' } })
+  const states = (['silent', 'lost'] as const).map((state) => {
+    const health = { revision: new Revision<NodeId>(), healthOf: () => state }
+    const input = { view: site.fake.view, self: idOf('n1'), version: 1, health }
+    return new RouteDeriver().derive(input).listeners[0]?.readiness?.state
+  })
+  assert.deepEqual(states, ['starting', 'failed'])
 })
 
 test('a stopped service and a service without replicas are not waited for', () => {

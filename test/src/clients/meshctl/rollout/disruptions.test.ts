@@ -37,6 +37,7 @@ async function update(
       BegunWaits: 0,
       EndedWaits: 0,
       LongestWaitMs: 0,
+      FailedRequests: 0,
     }
     return [{ ServiceID: servicesOf(catalog)[0]?.id ?? '', ...none, ...figuresAt(polls++) }]
   }
@@ -94,4 +95,11 @@ test('a deploy says how long requests have waited, once their ingresses have rep
   const ended = { EndedWaits: 12, LongestWaitMs: 4210 }
   const { out } = await update(t, (poll) => ({ BegunWaits: 12, ...(poll > 1 && ended) }))
   assert.match(out, /^s_web: 12 requests waited for a task, for up to 4\.3 s$/m)
+})
+
+test('a deploy warns of failed requests, and of what a longer drain costs those that wait', async (t) => {
+  const figures = { BegunWaits: 3, EndedWaits: 3, FailedRequests: 40, CutResponses: 1 }
+  const { err } = await update(t, () => figures)
+  assert.match(err, /^warning: s_web: 40 requests failed because no task was ready$/m)
+  assert.match(err, /mesh\.drain=20s; new requests wait during that drain/)
 })
