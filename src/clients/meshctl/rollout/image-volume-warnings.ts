@@ -13,9 +13,10 @@ export function imageVolumeWarnings(
   { Spec: { Name, Labels = {} }, SpecVersion }: ApiService,
   tasks: readonly ApiTask[],
 ): string[] {
-  const current = tasks.filter((task) => task.SpecVersion.Index === SpecVersion.Index)
-  // A version that never ran has failed its deploy, which then gave no warning.
-  const earlier = tasks.filter((task) => task.RunningAt !== undefined && !current.includes(task))
+  // The warning comes with the first version that runs, even if its deploy fails for another reason.
+  const ran = tasks.filter((task) => task.RunningAt !== undefined)
+  const current = ran.filter((task) => task.SpecVersion.Index === SpecVersion.Index)
+  const earlier = ran.filter((task) => !current.includes(task))
 
   return [...pathsOf(current).difference(pathsOf(earlier))]
     .filter((path) => !isCachePath(Labels, path))

@@ -114,10 +114,10 @@ export class ServiceWait {
     return !keepsRoutes && this.state?.job === undefined && !this.needsNextPromotion
   }
 
-  /** The warnings about the folders that a successful create or update leaves without a named volume. */
+  /** The warnings about the folders that a create or an update leaves without a named volume. */
   get volumeWarnings(): string[] {
-    const { state, failure } = this
-    if (state === null || failure !== null || this.goal.change !== 'update') return []
+    const { state } = this
+    if (state === null || this.goal.change !== 'update') return []
     return imageVolumeWarnings(state.service, state.tasks)
   }
 

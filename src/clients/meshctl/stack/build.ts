@@ -77,7 +77,9 @@ async function runBuild(
   // A builder in a container keeps its result to itself unless it is told otherwise.
   const hasOtherBuilder = Boolean(io.env['BUILDX_BUILDER'])
   const load = hasOtherBuilder ? ['--load'] : []
-  const mayLackBase = hasOtherBuilder && bases.length > 0
+  const baseHint = hasOtherBuilder
+    ? `a builder in a container cannot read the base ${bases[0]?.image} from the engine; unset BUILDX_BUILDER`
+    : 'if docker does not know --build-context, install its buildx plugin, which a build with a base needs'
 
   const call = {
     args: ['build', ...load, ...flags, ...args],
@@ -85,9 +87,7 @@ async function runBuild(
     // In its default format, Podman would drop the Dockerfile's HEALTHCHECK.
     env: { ...env, BUILDAH_FORMAT: 'docker' },
     failure: `the build of ${image} has failed`,
-    ...(mayLackBase && {
-      hint: `a builder in a container cannot read the base ${bases[0]?.image} from the engine; unset BUILDX_BUILDER`,
-    }),
+    ...(bases.length > 0 && { hint: baseHint }),
     isVerbose: !isQuiet,
   }
   await runDocker(io, call, (output) =>

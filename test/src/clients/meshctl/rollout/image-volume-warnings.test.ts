@@ -32,6 +32,7 @@ test('a later deploy names only a folder that no earlier version had when it ran
   assert.deepEqual(warningsOf([taskOf(1, ['/a'])]), [])
   assert.deepEqual(pathsOf(warningsOf([taskOf(1, ['/a']), taskOf(2, ['/a', '/b'])])), ['/b'])
   assert.deepEqual(pathsOf(warningsOf([taskOf(1, ['/a'], false), taskOf(2, ['/a'])])), ['/a'])
+  assert.deepEqual(warningsOf([taskOf(2, ['/a'], false)]), [])
 })
 
 test('a path in mesh.volume.cache is not named', () => {
