@@ -184,7 +184,7 @@ async function checkServers(
     throw conflict(
       `the external CA must sign the ${keyType} keys of ${listOf(nodes)}`,
       keyProblem,
-      `first rotate to a CA with an EC or RSA key, with --ca-cert and --ca-key; then let those nodes leave and join again, which gives them ${newKeyTypes.nodeUnderOtherRoot} keys`,
+      `first rotate to a temporary EC or RSA CA, not the external CA, with --ca-cert and --ca-key; let those nodes leave and join again, which gives them ${newKeyTypes.nodeUnderOtherRoot} keys; then repeat this command`,
     )
   }
   return problem === null ? [] : [`joins and renewals will fail: ${problem}`]

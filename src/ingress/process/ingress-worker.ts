@@ -9,6 +9,7 @@ import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { CloseCause, Loop } from '#platform/io/loop.ts'
 import { exhaustionAdvice, type ResourceExhaustion } from '#platform/io/resource-exhaustion.ts'
 import type { TcpMemory } from '#platform/io/tcp-memory.ts'
+import { threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import { Overlay } from '../overlay/overlay.ts'
 import { applyNetworkDelta } from '#wire/tables/network-delta.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
@@ -534,7 +535,7 @@ export class IngressWorker {
       credentials: this.#credentials,
       acceptors: this.#acceptors,
       handshakes: new ConcurrencyLimiter(this.#deps.handshakeLimits ?? edgeHandshakeLimits),
-      handshakeQueue: new HandshakeQueue((action) => loop.defer(action)),
+      handshakeQueue: new HandshakeQueue((action) => loop.defer(action), threadCpuMs),
       onHandshakeFailed: (error: IngressErrorEvent) => this.#onHandshakeFailed(error),
       onRejected: (remoteHost: string, reason: string) =>
         this.#warn('refused at a published port', remoteHost, reason),

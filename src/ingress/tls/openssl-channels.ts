@@ -24,6 +24,7 @@ import { TlsContext } from '#platform/kernel/tls/tls-context.ts'
 import { closedByPeer, TlsSession } from '#platform/kernel/tls/tls-session.ts'
 import { detourMarker } from '#wire/detour-preface.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
+import { threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import {
   acceptTimeoutMs,
   channelProtocolOf,
@@ -59,7 +60,7 @@ export class OpenSslChannels implements SecureChannels {
   readonly #clock: Clock
   readonly #handshakes = new ConcurrencyLimiter(handshakeLimits)
   /** The data path has its own queue, so that a node does not wait behind the clients of the edge. */
-  readonly #handshakeQueue = new HandshakeQueue((action) => this.#loop.defer(action))
+  readonly #handshakeQueue = new HandshakeQueue((action) => this.#loop.defer(action), threadCpuMs)
   #identity: TunnelIdentity | null = null
   #context: TlsContext | null = null
   readonly #listeners = new Map<string, ListenerId>()

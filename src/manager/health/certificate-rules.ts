@@ -59,8 +59,8 @@ export const certificatesCheck: DoctorCheck = {
 function noteOldKeys(examination: Examination): string[] {
   const { view, hasQuorum, caKeyType, userCaKeyType, accountKeyType } = examination
   const nodes = hasQuorum === null ? [] : nodesWithKeyType(view.catalog, oldKeyType)
-  const caNote = `the cluster's CA has a ${oldKeyType} key; \`meshctl swarm ca --rotate\` replaces it`
-  const nodeNote = `the keys of ${listOf(nodes)} are ${oldKeyType}; a node gets a new key when it leaves and joins again`
+  const caNote = `the cluster's CA has a ${oldKeyType} key; unless it is your own or an external CA, \`meshctl swarm ca --rotate\` replaces it`
+  const nodeNote = `the keys of ${listOf(nodes)} are ${oldKeyType}; a node gets a new key when it leaves and joins again, while another manager runs`
   const userNote = `the users' CA has a ${oldKeyType} key; to replace it, remove all users, and add them again`
   const accountNote = `the ACME account has a ${oldKeyType} key; \`meshctl cert rotate-account\` replaces it`
   return [

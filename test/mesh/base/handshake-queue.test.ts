@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { HandshakeQueue, maxHandshakesPerIteration as max } from '#mesh/base/handshake-queue.ts'
+import { HandshakeQueue, minHandshakesPerIteration as max } from '#mesh/base/handshake-queue.ts'
 
-function setUp() {
+function setUp(cpuMs?: () => number) {
   const deferred: (() => void)[] = []
-  const queue = new HandshakeQueue((action) => deferred.push(action))
+  const queue = new HandshakeQueue((action) => deferred.push(action), cpuMs)
   const started: number[] = []
   const add = (id: number) => queue.add(() => started.push(id))
   const endIteration = (): void => deferred.splice(0).forEach((action) => action())
@@ -35,4 +35,19 @@ test('a cancelled handshake does not run, and takes no turn', () => {
   for (const cancel of cancels.slice(0, 2 * max)) cancel()
   endIteration()
   assert.deepEqual(started, [...range(max), ...range(3 * max).slice(2 * max)])
+})
+
+test('in a busy loop, handshakes get about as much time as the other work', () => {
+  // Each handshake takes 2 ms.
+  let otherMs = 0
+  const { add, started, endIteration } = setUp((): number => otherMs + 2 * started.length)
+  range(1000).forEach(add)
+
+  const counts = [100, 1, 600].map((otherWorkMs) => {
+    const before = started.length
+    otherMs += otherWorkMs
+    endIteration()
+    return started.length - before
+  })
+  assert.deepEqual(counts, [50, max, 300])
 })

@@ -1003,8 +1003,8 @@ test('names P-256 keys in a note, which is no finding', () => {
   assert.equal(report.Status, 'ok')
   assert.deepEqual(formatReport(report).trim().split('\n'), [
     'No problems found on 3 nodes.',
-    "note: the cluster's CA has a P-256 key; `meshctl swarm ca --rotate` replaces it",
-    'note: the keys of old are P-256; a node gets a new key when it leaves and joins again',
+    "note: the cluster's CA has a P-256 key; unless it is your own or an external CA, `meshctl swarm ca --rotate` replaces it",
+    'note: the keys of old are P-256; a node gets a new key when it leaves and joins again, while another manager runs',
     "note: the users' CA has a P-256 key; to replace it, remove all users, and add them again",
     'note: the ACME account has a P-256 key; `meshctl cert rotate-account` replaces it',
   ])
