@@ -166,7 +166,8 @@ function healthOf(status: string | undefined): ContainerState['health'] {
   return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
 }
 
-const defaultHealthRetries = 3
+/** Docker's default for the failed checks in a row that make a container unhealthy. */
+export const defaultHealthRetries = 3
 
 /**
  * Returns a container's health according to its checks. Docker marks a container unhealthy when it
@@ -180,7 +181,8 @@ function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerStat
   return Log?.some(({ ExitCode }) => ExitCode === 0) ? 'healthy' : 'starting'
 }
 
-function lastHealthOutput(
+/** Returns the last line that the last health check has printed, as a field of `ContainerState`. */
+export function lastHealthOutput(
   log: readonly { readonly Output: string }[] | undefined,
 ): Pick<ContainerState, 'healthOutput'> {
   const line = lastLineOf(log?.at(-1)?.Output ?? '')

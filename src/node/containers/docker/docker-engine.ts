@@ -167,7 +167,7 @@ export class DockerEngine implements ContainerEngine {
       clock,
       inspect: (id) => this.#findOwned(id),
       access: (info) => this.#accessOf(info),
-      onPassed: (id) => this.#report(id),
+      onVerdict: (id) => this.#report(id),
     })
 
     const follow = (filters: Record<string, string[]>): DockerEvents =>

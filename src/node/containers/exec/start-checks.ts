@@ -6,6 +6,7 @@ import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { ContainerRequest, ContainerState } from '../container-engine.ts'
+import { defaultHealthRetries, lastHealthOutput } from '../docker/container-state.ts'
 import { earlyCheckPauseMs } from '../early-checks.ts'
 import type { TaskAccess } from '../task-access.ts'
 
@@ -25,20 +26,21 @@ interface ContainerChecks {
   readonly hasStartInterval: boolean
   /** The start interval of the spec in nanoseconds, or 0. An older engine does not store it. */
   readonly StartInterval: number
-  hasPassed: boolean
+  /** The result of these checks, which stands until the engine has a result of its own. */
+  verdict: Pick<ContainerState, 'health' | 'isHealthyEarly' | 'healthOutput'> | null
 }
 
 interface StartChecksDeps {
   readonly clock: Clock
   readonly inspect: (id: string) => Promise<ContainerInspectInfo | null>
   readonly access: (info: ContainerInspectInfo) => Promise<TaskAccess>
-  readonly onPassed: (id: string) => void
+  readonly onVerdict: (id: string) => void
 }
 
 /**
  * Runs the health check of a starting container by exec, until it passes or the engine has a result of
- * its own. A failure never counts, so only the engine finds a container unhealthy. After a restart of the daemon, a
- * container waits for the engine's check.
+ * its own. A failure of these checks never counts, so only the engine's checks make a container unhealthy.
+ * After a restart of the daemon, a container waits for the engine's verdict.
  */
 export class StartChecks {
   readonly #deps: StartChecksDeps
@@ -55,13 +57,13 @@ export class StartChecks {
     const hasStartInterval = apiMinor >= startIntervalMinor
     if (isEarly || (request.settings.Healthcheck?.StartInterval && !hasStartInterval)) {
       const StartInterval = request.settings.Healthcheck?.StartInterval ?? 0
-      this.#checks.set(id, { isEarly, hasStartInterval, StartInterval, hasPassed: false })
+      this.#checks.set(id, { isEarly, hasStartInterval, StartInterval, verdict: null })
     }
   }
 
   /** Checks a container that has just started. It never rejects: the engine's own check follows. */
   async run(id: string): Promise<void> {
-    const { clock, inspect, onPassed } = this.#deps
+    const { clock, inspect } = this.#deps
     const checks = this.#checks.get(id)
     if (checks === undefined) return
     const startedMs = clock.monotonicMs()
@@ -78,16 +80,16 @@ export class StartChecks {
       if (pauseMs === null || !(checks.isEarly || isInStartPeriod)) return
 
       const isLeftToEngine = checks.hasStartInterval && StartInterval > 0 && isInStartPeriod
-      checks.hasPassed = !isLeftToEngine && (await this.#passes(info).catch(() => false))
-      if (checks.hasPassed) return onPassed(id)
+      const hasPassed = !isLeftToEngine && (await this.#passes(info).catch(() => false))
+      if (hasPassed) return this.#followEngine(info, checks)
       await sleep(clock, Math.max(pauseMs, isLeftToEngine ? minInspectPauseMs : 0))
     }
   }
 
-  /** Reports a container as healthy from the first check that passed until the engine has a result. */
+  /** Gives a container the verdict of these checks, from the first success until the engine has a result. */
   apply(state: ContainerState): ContainerState {
-    const isHealthy = state.health === 'starting' && this.#checks.get(state.id)?.hasPassed === true
-    return isHealthy ? { ...state, health: 'healthy', isHealthyEarly: true } : state
+    const verdict = state.health === 'starting' ? this.#checks.get(state.id)?.verdict : null
+    return verdict ? { ...state, ...verdict } : state
   }
 
   /** Forgets a container, and ends its checks. */
@@ -98,6 +100,36 @@ export class StartChecks {
   /** Ends all checks. */
   close(): void {
     this.#checks.clear()
+  }
+
+  /**
+   * Reports a success, and then counts the engine's failed checks. A success ends the start period, but
+   * the engine does not know of this success, and would ignore failures while the task serves.
+   */
+  async #followEngine(
+    { Id, Config }: ContainerInspectInfo,
+    checks: ContainerChecks,
+  ): Promise<void> {
+    const { clock, inspect, onVerdict } = this.#deps
+    const passedAtMs = clock.nowMs()
+    checks.verdict = { health: 'healthy', isHealthyEarly: true }
+    onVerdict(Id)
+
+    const { Interval, Retries, StartPeriod } = Config.Healthcheck ?? {}
+    if (!StartPeriod) return
+
+    // The engine keeps only its last five results, so each is noted by the time at which it began.
+    const failures = new Set<string>()
+    while (this.#checks.has(Id)) {
+      await sleep(clock, Math.max(minInspectPauseMs, (Interval || defaultDurationNs) / 1e6))
+      const { Running, Health } = (await inspect(Id).catch(() => null))?.State ?? {}
+      if (!Running || Health?.Status !== 'starting') return
+
+      for (const { Start } of Health.Log) if (Date.parse(Start) > passedAtMs) failures.add(Start)
+      if (failures.size < (Retries || defaultHealthRetries)) continue
+      checks.verdict = { health: 'unhealthy', ...lastHealthOutput(Health.Log) }
+      return onVerdict(Id)
+    }
   }
 
   /**
