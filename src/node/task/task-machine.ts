@@ -357,9 +357,9 @@ export class TaskMachine {
     this.#isRefusalOverdue = isDecided && nowMs - this.#refusedSinceMs >= maxRefusalMs
   }
 
-  /** Whether the task takes traffic. A starting task already serves the ports that are open. */
+  /** Whether the task takes traffic. A starting task serves its open ports once all its requests have passed. */
   get #isServing(): boolean {
-    if (this.#hasProcessExited) return false
+    if (this.#hasProcessExited || this.#awaitedRequests.length > 0) return false
     return (
       this.#phase === 'running' || (this.#phase === 'awaiting-ready' && this.#ports.hasOpenPort)
     )

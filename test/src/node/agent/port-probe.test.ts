@@ -204,6 +204,41 @@ for (const [OldStatus, NewStatus, state] of [
   })
 }
 
+test('a task serves no port until all its requests have passed, and each gets its baseline in turn', async () => {
+  const ports = [80, 90, 100]
+  const RoutePorts = ports.map((it) => ({
+    Name: `r${it}`,
+    Protocol: 'tcp' as const,
+    TargetPort: it,
+  }))
+  const withOld = (...statuses: number[]) => ({
+    RoutePorts,
+    ProbeRequests: [80, 90].map((TargetPort, index) => ({
+      ...request,
+      TargetPort,
+      Baselines: statuses
+        .slice(index, index + 1)
+        .map((OldStatus) => ({ NewStatus: 404, OldStatus })),
+    })),
+  })
+  const { app, fixture, assign, record } = await startTask(404, undefined, withOld())
+
+  for (const [statuses, port, closedPorts] of [
+    [[], 80, '80,90'],
+    [[404], 90, '90'],
+    [[404, 200], 90, '90'],
+  ] as const) {
+    await assign(withOld(...statuses))
+    await fixture.clock.run(5_000)
+    assert.deepEqual([record().failedProbe?.port, record().closedPorts], [port, closedPorts])
+    assert.equal(record().serving, false)
+  }
+
+  app.response = 200
+  await fixture.clock.run(5_000)
+  assert.deepEqual([record().state, record().serving], ['running', true])
+})
+
 test('a task is overdue after 60 s of 404 or 500 in a row, and never for 503', async () => {
   const baselines = [404, 500, 503].map((NewStatus) => ({ NewStatus, OldStatus: 200 }))
   const { app, fixture, record } = await startTask(500, undefined, withBaselines(...baselines))
