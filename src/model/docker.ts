@@ -345,7 +345,7 @@ export interface ProbeRequest {
   /** Decides which redirects are followed. Of the entries that match a URL, the longest prefix counts. */
   readonly Routes?: readonly ProbeRoute[]
   /**
-   * A baseline for each 404 or 5xx that the task has answered. The task waits for a missing baseline.
+   * A baseline for each 404, 5xx or missing response of the task. The task waits for a missing baseline.
    * Absent under a leader of 1.1, which asks no old task.
    */
   readonly Baselines?: readonly Baseline[]
@@ -359,11 +359,14 @@ export interface ProbeRoute {
   readonly TaskPrefix?: string
 }
 
+/** The status of a response, or `no-response` if a task accepted the connection and sent no HTTP response. */
+export type ProbeStatus = number | 'no-response'
+
 /** How an old task answered a request after a new task had answered it with `NewStatus`. */
 export interface Baseline {
-  readonly NewStatus: number
-  /** A status of 500 or more means only 5xx, for 10 s. Absent if no old task gave such an answer. */
-  readonly OldStatus?: number
+  readonly NewStatus: ProbeStatus
+  /** A 5xx or `no-response` means nothing else, for 10 s. Absent if no old task gave such an answer. */
+  readonly OldStatus?: ProbeStatus
 }
 
 /** The leader's question to the node of an old task. The node answers in `TaskRecord.baseline`. */
@@ -371,7 +374,7 @@ export interface BaselineRequest {
   readonly ID: string
   /** When the leader asked, in milliseconds since the epoch. */
   readonly AtMs: number
-  readonly NewStatus: number
+  readonly NewStatus: ProbeStatus
   /** The request of the new task. */
   readonly Request: ProbeRequest
   /** The old task's target port for the same route. */

@@ -5,7 +5,7 @@ import type { Revision } from '#mesh/base/revision.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
-import type { HostModePort, NodeDescription, TaskState } from './docker.ts'
+import type { HostModePort, NodeDescription, ProbeStatus, TaskState } from './docker.ts'
 import type { AliasRecord } from './edge/aliases/alias.ts'
 import type { ContainerListing } from './edge/container-record.ts'
 
@@ -130,7 +130,7 @@ export const maxRefusalMs = 60_000
 /** The status with which a task has last answered the `ProbeRequest` of a port. */
 export interface FailedProbe {
   readonly port: number
-  readonly status: number
+  readonly status: ProbeStatus
   /** The task has been refused with 404 or 500 for `maxRefusalMs`. */
   readonly isOverdue?: true
 }
@@ -147,10 +147,10 @@ export interface TaskRecord {
   readonly errCode?: TaskErrorCode | undefined
   /** With `ports-closed`: where the task listens instead, such as `80` or `127.0.0.1:3000`. */
   readonly listeners?: readonly string[] | undefined
-  /** With `request-failed`: the 404 or 5xx of a task that still waits. */
+  /** With `request-failed`: the 404, 5xx or missing response of a task that still waits. */
   readonly failedProbe?: FailedProbe | undefined
   /** The answer to the `Task.BaselineRequest` with this id. `status` becomes `Baseline.OldStatus`. */
-  readonly baseline?: { readonly id: string; readonly status?: number } | undefined
+  readonly baseline?: { readonly id: string; readonly status?: ProbeStatus } | undefined
   /** The container was frozen by `docker pause`. */
   readonly isPaused?: boolean
   readonly containerId: string

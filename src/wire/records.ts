@@ -88,13 +88,17 @@ const publishedPort: z.ZodType<HostModePort> = z.object({
 /** A port, with or without an address. It has no letters, because it becomes part of an alert. */
 const listener = z.string().regex(/^[\d.:[\]]{1,32}$/)
 
+const noResponse = z.literal('no-response')
 /** Each status adds a baseline to the task in the catalog, so the range also bounds those writes. */
 const failedProbe = z.object({
   port: portNumber,
-  status: z.union([z.literal(404), z.int().min(500).max(599)]),
+  status: z.union([z.literal(404), z.int().min(500).max(599), noResponse]),
   isOverdue: z.literal(true).exactOptional(),
 })
-const baseline = z.object({ id: text, status: z.int().min(100).max(599).exactOptional() })
+const baseline = z.object({
+  id: text,
+  status: z.union([z.int().min(100).max(599), noResponse]).exactOptional(),
+})
 
 const taskRecord: z.ZodType<TaskRecord> = z.object({
   service: text,

@@ -2,7 +2,7 @@
 // nodes that cannot reach each other, so the leader passes on the request and the answer.
 import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import { meshVersionOf } from '#model/cluster/node-versions.ts'
-import type { Baseline, BaselineRequest, ProbeRequest } from '#model/docker.ts'
+import type { Baseline, BaselineRequest, ProbeRequest, ProbeStatus } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -19,7 +19,7 @@ const maxBaselineWaitMs = 70_000
 interface UnjudgedStatus {
   readonly task: TaskView
   readonly request: ProbeRequest
-  readonly status: number
+  readonly status: ProbeStatus
 }
 
 /**
@@ -127,7 +127,7 @@ function openPortOf(
 function addBaseline(
   changeSet: ChangeSet,
   { task, request, status }: UnjudgedStatus,
-  OldStatus: number | undefined,
+  OldStatus: ProbeStatus | undefined,
 ): void {
   const baseline: Baseline = { NewStatus: status, ...(OldStatus !== undefined && { OldStatus }) }
   const ProbeRequests = (task.body.ProbeRequests ?? []).map((each) =>

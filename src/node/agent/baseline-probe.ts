@@ -1,7 +1,8 @@
 // Asks an old task for the page that a new task has failed to serve; see `Task.BaselineRequest`.
+import type { ProbeStatus } from '#model/docker.ts'
 import type { ProbeResponse } from '../task/probe-response.ts'
 
-/** An old task counts as failing after it has answered only 5xx for this long. */
+/** An old task counts as failing after it has answered only 5xx, or nothing, for this long. */
 const failingForMs = 10_000
 const pauseMs = 2_500
 
@@ -16,12 +17,13 @@ export interface BaselineProbeDeps {
 }
 
 /**
- * Sends up to five requests. A single 5xx proves nothing, because it would let a broken release replace a
- * version that had one bad moment.
+ * Sends up to five requests. A single failure proves nothing, because it would let a broken release replace
+ * a version that had one bad moment.
  *
- * @returns The first status below 500, or the last status if all were 5xx. Otherwise undefined.
+ * @returns The first status below 500, the last status if all were 5xx, or `no-response` if the task
+ *   accepted every connection and never answered in HTTP. Otherwise undefined.
  */
-export async function probeBaseline(deps: BaselineProbeDeps): Promise<number | undefined> {
+export async function probeBaseline(deps: BaselineProbeDeps): Promise<ProbeStatus | undefined> {
   const startedMs = deps.monotonicMs()
   const responses: ProbeResponse[] = []
   while (deps.isWanted()) {
@@ -30,9 +32,13 @@ export async function probeBaseline(deps: BaselineProbeDeps): Promise<number | u
     responses.push(response)
 
     if (responses.length > 1 && deps.monotonicMs() - startedMs >= failingForMs) {
+      if (responses.every(isAcceptedWithoutHttp)) return 'no-response'
       return responses.every((it) => typeof it === 'number') ? responses.at(-1) : undefined
     }
     await deps.sleep(pauseMs)
   }
   return undefined
 }
+
+const isAcceptedWithoutHttp = (response: ProbeResponse): boolean =>
+  response === 'no-response' || response === 'other-protocol'

@@ -32,10 +32,17 @@ export function judgeResponse(
   if (baseline === undefined && request.Baselines !== undefined) return 'undecided'
 
   const { OldStatus } = baseline ?? {}
-  const hadPage = OldStatus !== undefined && OldStatus < 400
+  const hadPage = typeof OldStatus === 'number' && OldStatus < 400
   const isNoWorse = response === 404 ? !hadPage : response === OldStatus
   return isNoWorse ? 'ready' : 'not-ready'
 }
+
+/**
+ * Whether an accepted connection replaces the request, because neither the new nor the old task has
+ * responded to it. A port that serves only WebSockets, for example, may never answer a plain `GET`.
+ */
+export const isUnansweredByBoth = (request: ProbeRequest): boolean =>
+  baselineOf({ request, response: 'no-response' })?.OldStatus === 'no-response'
 
 const baselineOf = ({ request, response }: FailedProbeRequest): Baseline | undefined =>
   request.Baselines?.find(({ NewStatus }) => NewStatus === response)
@@ -45,6 +52,6 @@ export function describeFailedRequest(failed: FailedProbeRequest): string {
   const { request, response } = failed
   const outcome = typeof response === 'number' ? `status ${response}` : 'no response'
   const { OldStatus } = baselineOf(failed) ?? {}
-  const old = OldStatus === undefined ? '' : `, but ${OldStatus} from the old version`
+  const old = typeof OldStatus === 'number' ? `, but ${OldStatus} from the old version` : ''
   return `GET ${request.Host}${request.Path} on port ${request.TargetPort} got ${outcome}${old}`
 }

@@ -8,7 +8,12 @@ import { maxRefusalMs } from '#model/observed.ts'
 import { packTargets, targetAt } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
-import { describeFailedRequest, judgeResponse, type FailedProbeRequest } from './probe-response.ts'
+import {
+  describeFailedRequest,
+  isUnansweredByBoth,
+  judgeResponse,
+  type FailedProbeRequest,
+} from './probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from './task-io.ts'
 import {
   containerRemoved,
@@ -196,7 +201,7 @@ export class TaskMachine {
   /** The next ports to probe. */
   get probeTargets(): readonly PortProbeTarget[] {
     const address = this.#container?.address
-    const requests = this.#awaitedRequests
+    const requests = this.#awaitedRequests.filter((request) => !isUnansweredByBoth(request))
     return this.#ports.batch.map((port) => ({
       port,
       address: address ? targetAt(address, port) : undefined,
@@ -338,7 +343,8 @@ export class TaskMachine {
   /** The status of a failed request, for which the leader asks an old task. */
   get #reportedProbe(): Pick<TaskReport, 'failedProbe'> {
     const { request, response } = this.#failedRequest ?? {}
-    if (!request || typeof response !== 'number' || this.#awaitedRequests.length === 0) return {}
+    const hasStatus = typeof response === 'number' || response === 'no-response'
+    if (!request || !hasStatus || this.#awaitedRequests.length === 0) return {}
     const overdue = this.#isRefusalOverdue && { isOverdue: true as const }
     return { failedProbe: { port: request.TargetPort, status: response, ...overdue } }
   }

@@ -1,7 +1,7 @@
 // Follows the version of a service that a command waits for, to explain why that version failed.
 import { asData } from '#mesh/base/mesh-error.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
-import type { ServiceSpec } from '#model/docker.ts'
+import type { ProbeStatus, ServiceSpec } from '#model/docker.ts'
 import type { AccessPreview } from '#model/responses/access.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { specChanges } from '#model/spec-changes.ts'
@@ -128,10 +128,14 @@ function hasFailedToStart({ Status: { State, Cause }, StopCause }: ApiTask): boo
   return Cause?.Code === 'exited' || (State === 'complete' && StopCause === undefined)
 }
 
+const isServerError = (status: ProbeStatus): boolean => typeof status === 'number' && status >= 500
+
 /** Words each request that a task has answered with the same 5xx as the old version. */
 const describeSharedFailures = ({ ServiceName, ProbeRequests = [] }: ApiTask): string[] =>
   ProbeRequests.flatMap(({ Host, Path, Baselines = [] }) =>
-    Baselines.filter(({ NewStatus, OldStatus }) => NewStatus >= 500 && NewStatus === OldStatus).map(
+    Baselines.filter(
+      ({ NewStatus, OldStatus }) => isServerError(NewStatus) && NewStatus === OldStatus,
+    ).map(
       ({ NewStatus }) =>
         `${ServiceName}: both the old and the new version fail GET ${asData(Host + Path)} with status ${NewStatus}, so the new version is untested; check what both need, such as the database`,
     ),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ServiceSpec } from '#model/docker.ts'
+import type { ProbeStatus, ServiceSpec } from '#model/docker.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import type { TaskView } from '#model/task.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
@@ -38,13 +38,13 @@ class UpdatingSite extends FakeCluster {
   }
 
   /** Lets all new tasks report a failed request. */
-  fail(status: number, more: { port?: number; isOverdue?: true } = {}): void {
+  fail(status: ProbeStatus, more: { port?: number; isOverdue?: true } = {}): void {
     const failedProbe = { port: 80, status, ...more }
     for (const task of this.waiting) this.patchRecord(task, { failedProbe, err: `got ${status}` })
     this.pass()
   }
 
-  answer(status: number): void {
+  answer(status: ProbeStatus): void {
     const [old = assert.fail()] = this.asked
     this.patchRecord(old, { baseline: { id: old.body.BaselineRequest?.ID ?? '', status } })
     this.pass()
@@ -74,6 +74,13 @@ test('one old task is asked once for each status, and all new tasks share its an
   site.fail(503)
   assert.deepEqual(site.asked, [])
   assert.deepEqual(site.baselines[0], [first, { NewStatus: 500, OldStatus: 200 }])
+})
+
+test('an old task is also asked if a new task does not respond', () => {
+  const site = new UpdatingSite()
+  site.fail('no-response')
+  site.answer('no-response')
+  assert.deepEqual(site.baselines[0], [{ NewStatus: 'no-response', OldStatus: 'no-response' }])
 })
 
 test('an old task is asked at its own port', () => {

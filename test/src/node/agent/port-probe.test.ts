@@ -189,6 +189,12 @@ for (const [OldStatus, NewStatus, state] of [
   [500, 404, 'running'],
   [500, 500, 'running'],
   [500, 503, 'starting'],
+  ['no-response', 404, 'running'],
+  ['no-response', 500, 'starting'],
+  ['no-response', 'no-response', 'running'],
+  [200, 'no-response', 'starting'],
+  [500, 'no-response', 'starting'],
+  [undefined, 'no-response', 'starting'],
   [undefined, 404, 'running'],
   [undefined, 500, 'starting'],
 ] as const) {
@@ -239,6 +245,20 @@ test('a task serves no port until all its requests have passed, and each gets it
   assert.deepEqual([record().state, record().serving], ['running', true])
 })
 
+test('a closed port stays not ready although neither version has responded', async () => {
+  const fixture = new AgentFixture()
+  fixture.isAccepting = false
+  await fixture.start()
+  const silent = withBaselines({ NewStatus: 'no-response', OldStatus: 'no-response' })
+  await fixture.assign('t1', { IsUpdate: true, ...silent })
+  await fixture.clock.run(120_000)
+  assert.equal(fixture.task('t1')?.state, 'starting')
+
+  fixture.isAccepting = true
+  await fixture.clock.run(10_000)
+  assert.equal(fixture.task('t1')?.state, 'running')
+})
+
 test('a task is overdue after 60 s of 404 or 500 in a row, and never for 503', async () => {
   const baselines = [404, 500, 503].map((NewStatus) => ({ NewStatus, OldStatus: 200 }))
   const { app, fixture, record } = await startTask(500, undefined, withBaselines(...baselines))
@@ -260,6 +280,9 @@ for (const [responses, status] of [
   [[500, 'refused', 404], 404],
   [[500, 500, 500, 500, 500], 500],
   [[500, 500, 'no-response', 500, 500], undefined],
+  [['no-response', 'no-response', 200], 200],
+  [['no-response', 'other-protocol', 'no-response', 'no-response', 'no-response'], 'no-response'],
+  [['no-response', 'refused', 'no-response', 'no-response', 'no-response'], undefined],
 ] as const) {
   test(`an old task that answers ${responses.join(', ')} has the baseline ${status}`, async () => {
     let sent = 0
