@@ -21,13 +21,19 @@ interface HostRule {
   /** The path of its first page. */
   readonly path: string
   readonly term: RuleTerm
+  /** The name of its router. */
+  readonly name: string
   readonly middlewares: readonly Middleware[]
   /** The service that declares the router and gets its requests. Null if it forwards elsewhere. */
   readonly target: { readonly serviceId: string; readonly port: number } | null
   readonly scheme: 'http' | 'https' | 'h2c'
 }
 
-/** Lists a request for each port of a service, from the port's first rule that names a host. */
+/**
+ * Lists a request for each port of a service, from the port's first rule that names a host. The entries
+ * of `mesh.route` keep their order. Traefik's labels have no order, so the shortest path comes first:
+ * `/api` may be 404 in every version, and then says nothing about `/`.
+ */
 export function firstPageRequestsOf(catalog: CatalogReader, service: ServiceView): ProbeRequest[] {
   const edge = compiledEdgeOf(catalog)
   const rules = edge === null ? declaredRulesOf(service) : servedRulesOf(edge)
@@ -36,9 +42,12 @@ export function firstPageRequestsOf(catalog: CatalogReader, service: ServiceView
   const own = rules.filter(
     ({ target, scheme }) => target?.serviceId === service.id && scheme !== 'h2c',
   )
+  const meshRoutes = new Set(edgeServiceOf(service).mesh.routers.map(({ name }) => name))
+  const rankOf = ({ name, path }: HostRule): number => (meshRoutes.has(name) ? 0 : path.length)
+
   const byPort = Map.groupBy(own, ({ target }) => target?.port ?? 0)
   return [...byPort].flatMap(([TargetPort, ofPort]) => {
-    const [first] = ofPort
+    const [first] = ofPort.toSorted((left, right) => rankOf(left) - rankOf(right))
     if (first === undefined) return []
     const Routes = routesOf(ofPort, rules)
     return {
@@ -80,14 +89,14 @@ function declaredRulesOf(service: ServiceView): HostRule[] {
 }
 
 function rulesOf(
-  { protocol, matcher }: RouterDeclaration,
+  { protocol, matcher, name }: RouterDeclaration,
   forwarding: Pick<HostRule, 'middlewares' | 'target' | 'scheme'>,
 ): HostRule[] {
   if (protocol !== 'http' || matcher === null) return []
   return termsOf(matcher).flatMap((term) => {
     const host = exactHostOf(term)
     if (host === null || !isHostName(host)) return []
-    return { host, path: term.path?.path ?? '/', term, ...forwarding }
+    return { host, path: term.path?.path ?? '/', term, name, ...forwarding }
   })
 }
 

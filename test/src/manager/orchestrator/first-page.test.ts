@@ -32,6 +32,15 @@ for (const [name, http, expected] of [
     { 'routers.a.rule': 'Host(`a.test`) && Path(`/für dich`)' },
     ['a.test/f%C3%BCr%20dich'],
   ],
+  [
+    'a longer path in the first router',
+    {
+      'routers.api.rule': 'Host(`a.test`) && PathPrefix(`/api`)',
+      'routers.www.rule': 'Host(`www.a.test`)',
+      'routers.web.rule': 'Host(`a.test`)',
+    },
+    ['a.test/'],
+  ],
   ['no host', { 'routers.a.rule': 'PathPrefix(`/a`) || HostRegexp(`.+`)' }, []],
   ['the built-in rule', {}, []],
   ['gRPC', { ...site, 'services.web.loadbalancer.server.scheme': 'h2c' }, []],
@@ -74,6 +83,13 @@ for (const [name, http, expected] of [
 test("Traefik's labels ask for nothing while the edge is off, or does not expose the service", () => {
   assert.deepEqual(requestsOf(traefik(site), { Enabled: false }), [])
   assert.deepEqual(requestsOf({ ...traefik(site), 'traefik.enable': 'false' }), [])
+})
+
+test('mesh.route keeps its written order', () => {
+  for (const Enabled of [true, false]) {
+    const [request] = requestsOf({ 'mesh.route': 'b.test/shop:80, a.test:80' }, { Enabled })
+    assert.deepEqual([request?.Host, request?.Path], ['b.test', '/shop'])
+  }
 })
 
 test('a backend with the scheme https is asked over TLS', () => {
