@@ -124,7 +124,8 @@ test('a task that exits beside the old task gets stop-first as advice', async (t
   }
   await deploy('good')
   const { err } = await deploy('bad', { steps: [exit('first'), undo] })
-  assert.match(err, /if the program cannot run twice.*`order: stop-first`/)
+  assert.match(err, /log shows a lock or a busy port.*run twice.*`order: stop-first`/)
+  assert.match(err, /a broken release takes the site down/)
 
   const stopFirst = await deploy('bad', { flags: ['--compat=swarm'], steps: [exit('next'), undo] })
   assert.doesNotMatch(stopFirst.err, /run twice/)
