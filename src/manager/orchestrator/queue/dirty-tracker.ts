@@ -91,7 +91,9 @@ export class DirtyTracker {
       if (after === undefined) this.#nodes.delete(id)
       else this.#nodes.set(id, after)
       hasChanged = true
+      // An update skips the slots of a node that is down, although none of their tasks changes.
       const isSameForTasks =
+        before?.state === after?.state &&
         jsonEqual(before?.body.Spec, after?.body.Spec) &&
         jsonEqual(before?.body.Description, after?.body.Description)
       if (isSameForTasks) continue
