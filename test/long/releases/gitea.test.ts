@@ -62,6 +62,8 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
     const method = body === undefined ? 'GET' : 'POST'
     const options = { host: 'git.test', method, path, headers, createConnection: () => socket }
     const outgoing = request(options).end(JSON.stringify(body))
+    // A reset after the head is reported twice. It counts if it cuts the body, which `text` notices.
+    outgoing.on('error', () => {})
     const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
     return { status: response.statusCode ?? 0, body: await text(response) }
   }
