@@ -9,6 +9,7 @@ import {
   type ContainerState,
   type ContainerSummary,
 } from '../container-engine.ts'
+import { defaultHealthRetries, lastHealthOutput } from '../health-log.ts'
 import { attachmentsLabel, attachmentsOf, subnetsOf } from './attachments.ts'
 
 /** The cluster and node that a container belongs to. Several daemons may share one engine. */
@@ -166,9 +167,6 @@ function healthOf(status: string | undefined): ContainerState['health'] {
   return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
 }
 
-/** Docker's default for the failed checks in a row that make a container unhealthy. */
-export const defaultHealthRetries = 3
-
 /**
  * Returns a container's health according to its checks. Docker marks a container unhealthy when it
  * is paused, and leaves that until a check passes. Only failed checks count here. The revision then
@@ -179,14 +177,6 @@ function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerStat
   const { FailingStreak, Log } = State.Health
   if (FailingStreak >= (Config.Healthcheck?.Retries || defaultHealthRetries)) return 'unhealthy'
   return Log?.some(({ ExitCode }) => ExitCode === 0) ? 'healthy' : 'starting'
-}
-
-/** Returns the last line that the last health check has printed, as a field of `ContainerState`. */
-export function lastHealthOutput(
-  log: readonly { readonly Output: string }[] | undefined,
-): Pick<ContainerState, 'healthOutput'> {
-  const line = lastLineOf(log?.at(-1)?.Output ?? '')
-  return line === null ? {} : { healthOutput: line }
 }
 
 /**

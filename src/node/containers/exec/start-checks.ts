@@ -6,8 +6,8 @@ import type { ContainerInspectInfo } from 'dockerode'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import type { ContainerRequest, ContainerState } from '../container-engine.ts'
-import { defaultHealthRetries, lastHealthOutput } from '../docker/container-state.ts'
 import { earlyCheckPauseMs } from '../early-checks.ts'
+import { defaultHealthRetries, lastHealthOutput } from '../health-log.ts'
 import type { TaskAccess } from '../task-access.ts'
 
 /** The first API version with `StartInterval` is 1.44. */
@@ -16,6 +16,8 @@ const startIntervalMinor = 44
 const defaultDurationNs = 30e9
 /** Shortest pause between two inspections while the engine itself checks at the start interval. */
 const minInspectPauseMs = 1000
+/** Longest pause between two inspections. A pause also delays the end of the process after `close`. */
+const maxInspectPauseMs = 5000
 
 type CheckRequest = Pick<ContainerRequest, 'settings' | 'hasEarlyChecks'>
 
@@ -120,8 +122,10 @@ export class StartChecks {
 
     // The engine keeps only its last five results, so each is noted by the time at which it began.
     const failures = new Set<string>()
+    const intervalMs = (Interval || defaultDurationNs) / 1e6
+    const pauseMs = Math.min(Math.max(minInspectPauseMs, intervalMs), maxInspectPauseMs)
     while (this.#checks.has(Id)) {
-      await sleep(clock, Math.max(minInspectPauseMs, (Interval || defaultDurationNs) / 1e6))
+      await sleep(clock, pauseMs)
       const { Running, Health } = (await inspect(Id).catch(() => null))?.State ?? {}
       if (!Running || Health?.Status !== 'starting') return
 
