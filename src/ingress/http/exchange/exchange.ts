@@ -1,7 +1,7 @@
 import { assert } from '#mesh/base/assert.ts'
 import type { BufferingPolicy } from '#model/edge/middleware.ts'
 import type { EntryPoint } from '#model/edge/route-model.ts'
-import type { ByteStream, DialFailure, DialHandler } from '#platform/io/byte-stream.ts'
+import type { ByteStream, DialHandler } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
@@ -11,7 +11,6 @@ import { isPageRequest, requestedBucket, withBucketCookie } from '../../router/c
 import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
 import { asleepReplyOf } from '../../router/ignored-requests.ts'
 import { phases, type RequestTrace } from '../../tap/request-trace.ts'
-import { isDialTimeout } from '../../upstream/connect-timeout.ts'
 import {
   Connector,
   showsClient,
@@ -59,6 +58,7 @@ import type {
 import { admitRequest } from './admission.ts'
 import { AssetRepeat, isAssetRequest, type AssetRepeatHandler } from './asset-repeat.ts'
 import type { ConnectionPool } from './connection-pool.ts'
+import { ErrorReporter } from './error-reporter.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
@@ -97,6 +97,7 @@ export class Exchange
   readonly #retryBuffer = new RetryBuffer()
   readonly #record: RequestRecord
   readonly #drain: ResponseDrain
+  readonly #errors: ErrorReporter
   readonly #forwarding: { -readonly [Key in keyof ForwardingInfo]: ForwardingInfo[Key] }
   #listener: RequestListener
   #route: Route
@@ -146,15 +147,6 @@ export class Exchange
   #interims = 0
   #maxBodyBytes: number | null = null
   readonly #idleTicks = new IdleTicks()
-  /** The dial that explains why there is no connection, and the cause of the last upstream reset, for the log. */
-  #dialFailure: {
-    readonly task: string
-    readonly cause: string
-    readonly isTimeout: boolean
-  } | null = null
-  #resetDetail = ''
-  /** What the log has said about the local reply that is about to be sent. */
-  #replyDetail = ''
 
   constructor(downstream: DownstreamStream, listener: RequestListener, context: HttpContext) {
     this.#downstream = downstream
@@ -163,6 +155,7 @@ export class Exchange
     this.permit = new Permit(context.deps.load)
     this.#record = new RequestRecord(context)
     this.#drain = new ResponseDrain(context.deps.routes.disruptions)
+    this.#errors = new ErrorReporter(context.deps)
     this.#listener = listener
     this.#route = listener.route
     this.#upstream = context.upstreamOf(this.#route.upstream)
@@ -194,7 +187,7 @@ export class Exchange
 
   /** Why the request's dials have failed, for the operator. */
   get dialError(): string | undefined {
-    return this.#dialFailure?.cause
+    return this.#errors.failedDial?.cause
   }
 
   /** Starts a request. `head` is not used after the call returns. */
@@ -325,7 +318,7 @@ export class Exchange
     this.abort(reply.kind)
     if (this.#hasResponded) this.#downstream.reset()
     else this.#sendLocalReply(reply, reply.kind !== 'client-gone')
-    this.#replyDetail = ''
+    this.#errors.replyDetail = ''
   }
 
   /** Cancels the upstream side of a request in flight, and counts the failure. */
@@ -384,7 +377,7 @@ export class Exchange
     if (stream?.hasResponseBegun !== false || !this.#acquireRetry('reset')) return
     stream.reset()
     host.outlierDetector.recordCancel()
-    this.#resetDetail = 'the node of the task stopped responding'
+    this.#errors.resetDetail = 'the node of the task stopped responding'
     this.#retry(host, false)
   }
 
@@ -463,7 +456,8 @@ export class Exchange
       mayShare: !this.#needsNewConnection,
       onOpen: (stream) => handler.onOpen(stream),
       onFailed: (failure) => {
-        this.#recordDialFailure(host, failure)
+        this.#errors.onDialFailed(host.task, failure)
+        this.#upstream.recordDialFailure(host, failure)
         this.trace?.enter(phases.wait)
         handler.onFailed(failure)
       },
@@ -479,7 +473,7 @@ export class Exchange
   onConnected(stream: UpstreamStream): void {
     assert(this.#head !== null, 'the connector is closed when the request ends')
     this.#stream = stream
-    this.#dialFailure = null
+    this.#errors.failedDial = null
     this.trace?.enter(phases.answer)
     this.#record.host = this.#requireHost()
     this.#record.endpoint = this.#connector.endpoint
@@ -510,9 +504,7 @@ export class Exchange
       return this.#connect()
     }
     const reply = connectFailureReplies[failure]
-    const dial = this.#dialFailure
-    if (dial !== null) this.#logGatewayError(reply, `connect: ${dial.cause}`, dial.task)
-    else this.#logGatewayError(reply, failure === 'reset' ? this.#resetDetail : 'no reachable task')
+    this.#errors.logConnectFailure(this.#route.upstream, reply, failure, this.#record.host?.task)
     this.#reject(reply)
   }
 
@@ -598,7 +590,7 @@ export class Exchange
     // A server may close an idle connection at any time, so that does not count against it.
     const wasIdleClose = hasNoResponse && stream.isReused
     if (!wasIdleClose) this.#recordLoss(host)
-    this.#resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
+    this.#errors.resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
 
     if (hasNoResponse && this.#acquireRetry(reason, wasIdleClose && !stream.isMultiplexed)) {
       // One request that ends its connection must not move the session. A dead task refuses the dial.
@@ -611,10 +603,10 @@ export class Exchange
     } else {
       this.#drain.onBroken(host)
       const isCut = this.#download?.isHolding === true
-      if (isCut && reason === 'closed') this.#resetDetail = resetDetails.closedInBody
+      if (isCut && reason === 'closed') this.#errors.resetDetail = resetDetails.closedInBody
       const closed = isCut ? localReplies.incompleteResponse : localReplies.upstreamReset
       const reply = reason === 'malformed' ? localReplies.malformedResponse : closed
-      this.#logGatewayError(reply, this.#resetDetail)
+      this.#logGatewayError(reply, this.#errors.resetDetail)
       // The client gets an error, even if the connection had been idle.
       this.#connector.attempt?.fail()
       this.#reject(reply)
@@ -683,7 +675,7 @@ export class Exchange
     this.#forwarding.requestNumber = this.#context.nextRequestNumber()
     this.#clientAddress = head === null ? peer.address : resolveClientAddress(head.fields, peer)
     this.#hasResponded = false
-    this.#dialFailure = null
+    this.#errors.failedDial = null
     this.#connector.stickyTask = null
     this.#connector.retryMs = 0
     this.#connector.waitedMs = 0
@@ -866,7 +858,7 @@ export class Exchange
   }
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
-    this.trace?.explain(reply.reason, this.#replyDetail)
+    this.trace?.explain(reply.reason, this.#errors.replyDetail)
     // No client gets the reply to a subrequest, which has no port. Its middleware reports the failure.
     const isOwnError = reply.status >= 400 && reply.reason !== ''
     if (isOwnError && this.#listener.port !== 0) this.#recordError(reply)
@@ -932,16 +924,9 @@ export class Exchange
     }
   }
 
-  #recordError({ status, reason: Reason, code: Code }: DirectResponse): void {
-    const { serviceName, port } = this.#route.upstream
-    const [Target, Detail] = this.#edge?.describeRefusal() ?? [
-      `${serviceName}:${port}`,
-      this.#replyDetail,
-    ]
-    this.#replyDetail = ''
-    const Client = this.#clientAddress
-    const error = { Status: `${status}`, Reason, Code, Target, Detail, Client }
-    this.#context.deps.onErrorResponse?.(error)
+  #recordError(response: DirectResponse): void {
+    const refusal = this.#edge?.describeRefusal()
+    this.#errors.recordResponse(this.#route.upstream, response, this.#clientAddress, refusal)
   }
 
   #recordLoss(host: UpstreamHost): void {
@@ -956,25 +941,8 @@ export class Exchange
     if (!this.#connector.isConnecting) this.#host?.counters.recordFailure(kind)
   }
 
-  #recordDialFailure(host: UpstreamHost, failure: DialFailure): void {
-    const cause = failure.kind === 'failed' ? (failure.detail ?? failure.cause) : failure.kind
-    // Like the connector, the log names a timeout whatever the later dials have met.
-    if (this.#dialFailure?.isTimeout !== true) {
-      this.#dialFailure = { task: host.task, cause, isTimeout: isDialTimeout(failure) }
-    }
-    this.#upstream.recordDialFailure(host, failure)
-  }
-
-  #logGatewayError(
-    { status, reason }: LocalReply,
-    detail: string,
-    task = this.#record.host?.task,
-  ): void {
-    const { serviceName: service, port, isRemoved } = this.#route.upstream
-    if (isRemoved) return
-    this.#replyDetail = detail
-    const error = { service, port, status, reason, detail, ...(task !== undefined && { task }) }
-    this.#context.deps.onGatewayError(error)
+  #logGatewayError(reply: LocalReply, detail: string): void {
+    this.#errors.logGatewayError(this.#route.upstream, reply, detail, this.#record.host?.task)
   }
 
   #endRecord(isResponseComplete: boolean): void {
