@@ -15,10 +15,10 @@ import {
   type Workload,
 } from './setup.ts'
 
-/** The case of each difference in the table "Deliberate differences" of `docs/reference/edge.md`. */
+/** The case of each difference under "Deliberate differences" in `docs/reference/edge.md`. */
 export const differenceCases = {
   localNames: 'Two stacks define a name differently',
-  localBackends: 'Two stacks have one service name',
+  localBackends: 'Two stacks have a Traefik service of the same name',
   shortHosts: "A URL in a service's labels has a short name",
   missingMiddleware: 'A middleware is missing or invalid',
   brokenGuard: 'A guarded router cannot be built',
@@ -27,7 +27,7 @@ export const differenceCases = {
   hiddenContainers: "A service's route names a container or its labels",
   hiddenServices: "A container's route or login leads to a service",
   defaultRoute: "A default route leads outside the proxy's networks",
-  networkLabel: "A URL's server has a network label outside the reach",
+  networkLabel: "A URL names a server whose network label is none of Traefik's networks",
 } as const
 
 /** A rule that the edge has, and Traefik does not. */
