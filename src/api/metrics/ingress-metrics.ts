@@ -1,6 +1,7 @@
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
+import { clientClosedRequest } from '#model/stats/client-left.ts'
 import { taskById } from '#model/task.ts'
 import type {
   DownstreamCount,
@@ -175,10 +176,10 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
   {
     name: 'responses_total',
     type: 'counter',
-    help: 'HTTP responses from tasks, by status class.',
+    help: 'HTTP responses from tasks, by status class. 499: the client left first.',
     samples: ({ statusClasses }, labels) =>
-      statusClasses.slice(1).map((value, index) => ({
-        labels: { ...labels, code: `${index + 1}xx` },
+      statusClasses.map((value, index) => ({
+        labels: { ...labels, code: index === 0 ? `${clientClosedRequest}` : `${index}xx` },
         value,
       })),
   },
@@ -197,7 +198,7 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
   {
     name: 'latency_seconds',
     type: 'histogram',
-    help: 'Time from the request headers to the response headers.',
+    help: 'Time from the request headers to the response headers, or until the client left.',
     samples: ({ latencies, latencySumMs }, labels) =>
       histogram(labels, {
         bounds: latencyBoundsMs.map((ms) => ms / 1000),
@@ -214,7 +215,8 @@ const httpSpecs: readonly MetricSpec<HttpCount>[] = [
 function downstreamSpecs(where: string): MetricSpec<DownstreamCount>[] {
   const help: Readonly<Record<string, string>> = {
     requests_total: `HTTP requests of clients ${where}.`,
-    responses_total: 'HTTP responses of tasks and of the ingress itself, by status class.',
+    responses_total:
+      'HTTP responses of tasks and of the ingress itself, by status class. 499: the client left first.',
   }
   return [
     ...httpSpecs

@@ -1,13 +1,9 @@
 // Follows each attempt during a canary until it has an outcome, so that none escapes the counters.
 import type { Clock } from '#mesh/base/clock.ts'
+import { giveUpGapMs } from '#model/stats/client-left.ts'
 import { latencyQuantileMs, versionSeriesId, type VersionCount } from '#model/traffic/figures.ts'
 import { VersionCounter, type AttemptOutcome } from '#model/traffic/version-counter.ts'
 
-/**
- * How long a client must have waited for its leaving to count as a missing response. A client that
- * leaves sooner has given no version the time to respond.
- */
-const minWaitMs = 50
 /** A task is stalled after this long without progress, or after twice the stable version's p90. */
 const minStallMs = 1000
 /** The multiple of the stall time after which a stream without a first byte counts as empty. */
@@ -116,22 +112,14 @@ export class CanaryAttempt {
 
   /**
    * Ends an attempt whose client has left. It counts as a stall if the client had waited long
-   * enough.
+   * enough. A client that leaves sooner has given no version the time to respond.
    */
   abandon(): void {
     if (!this.#open.has(this)) return
     const hasBegun = this.#latencyMs !== null
-    if (this.#hasWaited(hasBegun ? minStallMs : minWaitMs)) this.#countStall()
+    if (this.#hasWaited(hasBegun ? minStallMs : giveUpGapMs)) this.#countStall()
     else if (hasBegun) this.#countUnfinished(true)
     this.discard()
-  }
-
-  /**
-   * Takes a client's FIN for its leaving, unless it comes right after the request. Such a client
-   * still waits for the response.
-   */
-  onHalfClosed(): void {
-    if (this.#hasWaited(minWaitMs)) this.abandon()
   }
 
   /** Counts a request that waits for too long, and a response that is healthy but does not end. */

@@ -1,3 +1,4 @@
+import { clientClosedRequest } from '#model/stats/client-left.ts'
 import type { DownstreamCount } from '#wire/ingress-counts.ts'
 import { failureKinds, latencyBoundsMs, type FailureKind } from '#wire/ingress-series.ts'
 
@@ -10,7 +11,10 @@ export class HttpCounters {
   latencySumMs = 0
   /** See `DownstreamCount`. Upstreams and hosts do not count it. */
   errors = 0
-  /** Responses by the first digit of the status: 1xx at index 1, 5xx and above at index 5. */
+  /**
+   * Responses by the first digit of the status: 1xx at index 1, 5xx and above at index 5. Index 0 has
+   * the clients that left.
+   */
   readonly statusClasses = new Float64Array(6)
   /**
    * A histogram of the latencies, with one bucket for each of `latencyBoundsMs` and one for the
@@ -24,18 +28,12 @@ export class HttpCounters {
 
   recordResponse(status: number, latencyMs: number): void {
     this.#snapshot = null
-    const at = Math.min(5, Math.floor(status / 100))
+    const at = status === clientClosedRequest ? 0 : Math.min(5, Math.floor(status / 100))
     this.statusClasses[at] = (this.statusClasses[at] ?? 0) + 1
     this.latencySumMs += latencyMs
     let bucket = 0
     while (bucket < latencyBoundsMs.length && latencyMs > (latencyBoundsMs[bucket] ?? 0)) bucket++
     this.latencies[bucket] = (this.latencies[bucket] ?? 0) + 1
-  }
-
-  /** Counts a request whose client has left before any response. */
-  recordNoResponse(): void {
-    this.#snapshot = null
-    this.statusClasses[0] = (this.statusClasses[0] ?? 0) + 1
   }
 
   recordFailure(kind: FailureKind): void {

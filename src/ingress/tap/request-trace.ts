@@ -1,4 +1,5 @@
 import type { HttpRoute } from '#model/edge/route-model.ts'
+import { clientClosedRequest } from '#model/stats/client-left.ts'
 import { isClientFailure, type FailureKind } from '#wire/ingress-series.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { NotableKind } from '#wire/tap.ts'
@@ -11,8 +12,6 @@ type TracePhase = (typeof phases)[keyof typeof phases]
 
 /** The most bytes that a trace keeps of each part of a head. */
 const maxBytes = { method: 16, host: 260, target: 236 }
-/** The status that Traefik and nginx log for a client that has left. */
-const clientClosedRequest = 499
 /** A request is slow if its response begins this late. A long download or a WebSocket is not slow. */
 const slowMs = 500
 const noStep = -1

@@ -103,7 +103,7 @@ test('a change of any counter gives a new snapshot', () => {
   const changes = [
     ...scalars.map((field) => () => (counters[field] += 1)),
     () => counters.recordResponse(200, 0),
-    () => counters.recordNoResponse(),
+    () => counters.recordResponse(499, 1),
     () => counters.recordFailure('connect'),
   ]
   for (const change of changes) {

@@ -36,7 +36,7 @@ export interface FinishedRequest {
   readonly overheadMs: number
   /** The part of the overhead in which the request has waited for a task. */
   readonly waitMs: number
-  /** The response's status, or 0 if the client has left before the response. */
+  /** The response's status, or 499 if the client has left before the response. */
   readonly status: number
   readonly bytesIn: number
   readonly bytesOut: number
@@ -50,8 +50,6 @@ export interface FinishedRequest {
 
 /** The most bytes that a line keeps of each kind of text. Longer texts are cut. */
 const maxBytes = { method: 32, target: 4096, field: 512, user: 128 }
-/** The status that Traefik and nginx log for a client that has left. */
-const clientClosedRequest = 499
 const refererName = ascii('referer')
 const userAgentName = ascii('user-agent')
 
@@ -116,7 +114,7 @@ function formatCommon(request: CapturedRequest, end: FinishedRequest): string {
   const router = end.route === null ? '-' : traefikName(end.route)
   return (
     `${end.client} - ${user} [${secondOf(end.startedAtMs).common}] "${method} ${escapeBytes(target)} ${protocol}" ` +
-    `${end.status || clientClosedRequest} ${end.bytesOut} "${escapeBytes(referer)}" "${escapeBytes(userAgent)}" ` +
+    `${end.status} ${end.bytesOut} "${escapeBytes(referer)}" "${escapeBytes(userAgent)}" ` +
     `${end.number} "${router}" "${server}" ${Math.floor(end.durationMs)}ms\n`
   )
 }
@@ -127,10 +125,9 @@ function formatCommon(request: CapturedRequest, end: FinishedRequest): string {
  */
 function formatJson(request: CapturedRequest, end: FinishedRequest): string {
   const { peer, authority } = request
-  const { endpoint, upstreamKey } = end
+  const { endpoint, upstreamKey, status } = end
   const [, host = authority, port = '-'] =
     /^\[?((?<=\[)[^\]]*|[^:]*)\]?(?::(\d+))?/.exec(authority) ?? []
-  const status = end.status || clientClosedRequest
   const duration = Math.round(end.durationMs * 1e6)
   const overhead = Math.round(end.overheadMs * 1e6)
   const millis = String(Math.floor(end.startedAtMs) % 1000).padStart(3, '0')

@@ -18,7 +18,7 @@ export interface AccessLine {
   /** The request's method. Empty, like `path`, if the request head was malformed. */
   readonly method: string
   readonly path: string
-  /** The response's status, or 0 if no response was sent. */
+  /** The response's status, or 499 if the client left before it. */
   readonly status: number
   /** Body bytes received and sent. */
   readonly bytesIn: number

@@ -300,9 +300,14 @@ export class Exchange
     this.#edge?.resumeOutput()
   }
 
-  /** Handles the client's FIN, which is how an HTTP/1.1 client gives up. */
-  onHalfClosed(): void {
-    this.#connector.attempt?.onHalfClosed()
+  /**
+   * Handles the client's FIN, which is how an HTTP/1.1 client gives up. The task still has the request,
+   * and its response is still written, because the client may only have been slow to half-close.
+   */
+  onHalfClosed(hasLeft: boolean): void {
+    if (hasLeft) this.#connector.attempt?.abandon()
+    if (hasLeft && this.#head !== null && !this.#hasResponded) this.#recordFailure('client-gone')
+    if (this.#record.hasClientLeft) this.#writeRecord(false)
     this.#download?.onHalfClosed()
   }
 
@@ -316,6 +321,7 @@ export class Exchange
   /** Aborts the request and sends `reply`. If the response has begun, it resets the client instead. */
   fail(reply: LocalReply): void {
     this.abort(reply.kind)
+    if (this.#record.hasClientLeft) this.#writeRecord(false)
     if (this.#hasResponded) this.#downstream.reset()
     else this.#sendLocalReply(reply, reply.kind !== 'client-gone')
     this.#errors.replyDetail = ''
@@ -475,9 +481,8 @@ export class Exchange
     this.#stream = stream
     this.#errors.failedDial = null
     this.trace?.enter(phases.answer)
-    this.#record.host = this.#requireHost()
-    this.#record.endpoint = this.#connector.endpoint
-    this.#record.host.counters.requests += 1
+    this.#record.recordAttempt(this.#requireHost(), this.#connector.endpoint, this.trace)
+    this.#requireHost().counters.requests += 1
     const authority = this.#connector.endpoint?.server?.authority
     if (authority !== undefined) this.#head.setHost(authority)
     const handler = this.#repeat ?? this
@@ -637,11 +642,11 @@ export class Exchange
     this.#download?.close()
     this.releaseHost()
 
-    this.#host = this.#record.host = host
-    this.#record.endpoint = endpoint
+    this.#host = host
     this.#pool = pool
     this.#stream = stream
     this.trace?.connectTo(endpoint)
+    this.#record.recordAttempt(host, endpoint, this.trace)
     this.#edge?.omitStickyCookie(host.task)
     this.#download = this.#buffering && new BufferedResponse(stream, this.#buffering, this)
     return this.#download ?? this
@@ -826,6 +831,7 @@ export class Exchange
    */
   #acquireRetry(reason: StreamResetReason, wasStale = false): boolean {
     if (!this.#retryBuffer.isRetryable || this.#attempts >= maxAttempts) return false
+    if (this.#record.hasClientLeft) return false
     if (reason === 'refused') return true
     if (!this.#isIdempotent) return false
     return wasStale || this.#upstream.retryBudget.tryRetry(this.#context.nowMs())
@@ -915,9 +921,7 @@ export class Exchange
   }
 
   #recordHostResponse(status: number): void {
-    const { elapsedMs } = this.#record
-    const beforeAttemptMs = this.trace?.beforeAttemptMs ?? 0
-    this.#upstream.recordResponse(this.#requireHost(), status, elapsedMs, beforeAttemptMs)
+    this.#record.recordHostResponse(status, this.#upstream, this.#requireHost())
     if (status === 404 || (status >= 500 && status <= 504)) {
       const reason = 'the application itself sent this status'
       this.#recordError({ status, reason, code: 'from-task' })
@@ -925,6 +929,7 @@ export class Exchange
   }
 
   #recordError(response: DirectResponse): void {
+    if (this.#record.hasClientLeft) return
     const refusal = this.#edge?.describeRefusal()
     this.#errors.recordResponse(this.#route.upstream, response, this.#clientAddress, refusal)
   }
@@ -935,18 +940,23 @@ export class Exchange
   }
 
   #recordFailure(kind: FailureKind): void {
-    this.#upstream.counters.recordFailure(kind)
-    this.#record.recordFailure(kind)
+    const host = this.#connector.isConnecting ? null : this.#host
+    this.#record.recordFailure(kind, this.#upstream, host)
     this.trace?.fail(kind)
-    if (!this.#connector.isConnecting) this.#host?.counters.recordFailure(kind)
   }
 
   #logGatewayError(reply: LocalReply, detail: string): void {
+    if (this.#record.hasClientLeft) return
     this.#errors.logGatewayError(this.#route.upstream, reply, detail, this.#record.host?.task)
   }
 
   #endRecord(isResponseComplete: boolean): void {
     this.permit.release()
+    this.#writeRecord(isResponseComplete)
+  }
+
+  /** Ends the request in the counters, the taps and the logs. It does nothing the second time. */
+  #writeRecord(isResponseComplete: boolean): void {
     if (this.trace) this.#context.taps.end(this.trace, this.#route.upstream, isResponseComplete)
     this.trace = null
     this.#record.end()

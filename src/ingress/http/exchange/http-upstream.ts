@@ -161,15 +161,8 @@ export class HttpUpstream implements HostStats {
     return Math.max(latencyFloorMs, host.latency.estimateMs(this.#nowMs())) * (inFlight + 1)
   }
 
-  /**
-   * Updates the counters, the latency estimate and outlier detection for a response head.
-   *
-   * @param beforeAttemptMs - The part of `elapsedMs` that the host has not caused, such as a login.
-   */
-  recordResponse(host: UpstreamHost, status: number, elapsedMs: number, beforeAttemptMs = 0): void {
-    const latencyMs = elapsedMs - beforeAttemptMs
-    this.counters.recordResponse(status, elapsedMs)
-    host.counters.recordResponse(status, latencyMs)
+  /** Updates the latency estimate and outlier detection for a response head. */
+  observeResponse(host: UpstreamHost, status: number, latencyMs: number): void {
     if (isServerError(status)) {
       host.latency.observeError(latencyMs, this.#nowMs())
       this.recordHostFailure(host, 'error')

@@ -1,7 +1,9 @@
 import type { EntryPoint } from '#model/edge/route-model.ts'
+import { clientClosedRequest } from '#model/stats/client-left.ts'
 import { isClientFailure, unroutedId, type FailureKind } from '#wire/ingress-series.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { HttpCounters } from '../../stats/counters.ts'
+import type { RequestTrace } from '../../tap/request-trace.ts'
 import type { RequestListener } from '../../upstream/route-index.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
 import type { RequestHead } from '../message/message.ts'
@@ -23,16 +25,20 @@ type Outcome = Pick<
 >
 
 /**
- * What one request adds to the access log and to the counters of its route or port. It is reused
- * for each request, and allocates only for one that is logged.
+ * What one request adds to the access log and to the counters of its route, upstream and host. It is
+ * reused for each request, and allocates only for one that is logged.
  */
 export class RequestRecord {
   /** The last host that received the request. */
   host: UpstreamHost | null = null
   endpoint: Endpoint | null = null
   responseBytes = 0
+  /** The client left before the head of the response. What follows is not counted or logged. */
+  hasClientLeft = false
   readonly #context: HttpContext
   #startedAtMs = 0
+  /** The part of `elapsedMs` that `host` has not caused, such as a login or a wait for a task. */
+  #beforeAttemptMs = 0
   #status = 0
   #timeToHeadersMs: number | null = null
   /** The method and path to log. Null if the request is not sampled for the access log. */
@@ -80,6 +86,7 @@ export class RequestRecord {
     this.#startedAtMs = this.#context.nowMs()
     this.host = null
     this.responseBytes = 0
+    this.hasClientLeft = false
     this.#status = 0
     this.#timeToHeadersMs = null
     this.#routeName = null
@@ -177,9 +184,39 @@ export class RequestRecord {
     if (this.isLogged) this.#timeToHeadersMs = roundToTenth(this.elapsedMs)
   }
 
-  recordFailure(kind: FailureKind): void {
+  /** Records that `host` has received the request. */
+  recordAttempt(host: UpstreamHost, endpoint: Endpoint | null, trace: RequestTrace | null): void {
+    this.host = host
+    this.endpoint = endpoint
+    this.#beforeAttemptMs = trace?.beforeAttemptMs ?? 0
+  }
+
+  /**
+   * Counts a failure for the route or port, the upstream and the host.
+   *
+   * @param host - The host that has the request now, if any.
+   */
+  recordFailure(kind: FailureKind, upstream: HttpUpstream, host: UpstreamHost | null): void {
+    if (this.hasClientLeft) return
     this.#counters?.recordFailure(kind)
+    upstream.counters.recordFailure(kind)
+    host?.counters.recordFailure(kind)
     if (!isClientFailure(kind)) this.#countError()
+    if (kind !== 'client-gone' || this.#status !== 0) return
+
+    this.hasClientLeft = true
+    upstream.counters.recordResponse(clientClosedRequest, this.elapsedMs)
+    host?.counters.recordResponse(clientClosedRequest, this.elapsedMs - this.#beforeAttemptMs)
+  }
+
+  /** Counts the response of a host. The load balancer also learns from a response that nobody awaits. */
+  recordHostResponse(status: number, upstream: HttpUpstream, host: UpstreamHost): void {
+    const { elapsedMs } = this
+    const latencyMs = elapsedMs - this.#beforeAttemptMs
+    upstream.observeResponse(host, status, latencyMs)
+    if (this.hasClientLeft) return
+    upstream.counters.recordResponse(status, elapsedMs)
+    host.counters.recordResponse(status, latencyMs)
   }
 
   #countError(): void {
@@ -195,7 +232,10 @@ export class RequestRecord {
   /** Ends the request. It may be called again. */
   end(): void {
     if (this.#counters === null) return
-    if (this.#status === 0) this.#counters.recordNoResponse()
+    if (this.#status === 0) {
+      this.#status = clientClosedRequest
+      this.#counters.recordResponse(clientClosedRequest, this.elapsedMs)
+    }
     this.#counters.inFlight -= 1
     this.#counters = null
   }

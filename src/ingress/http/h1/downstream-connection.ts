@@ -1,3 +1,4 @@
+import { giveUpGapMs } from '#model/stats/client-left.ts'
 import { BidirectionalCopy } from '#platform/io/bidirectional-copy.ts'
 import type { ByteStream, ClientStream, StreamHandler } from '#platform/io/byte-stream.ts'
 import type { Loop, Slab } from '#platform/io/loop.ts'
@@ -53,11 +54,6 @@ const drainIdleMs = 1000
  */
 const lingerIdleMs = 5000
 const maxLingerMs = 30_000
-/**
- * A FIN that follows the client's last byte by this long means that the client has given up. A client
- * that half-closes and waits for the response sends both together.
- */
-const giveUpGapMs = 100
 /**
  * How much of a body is read ahead while its request is unsent. The FIN of a client that gives up
  * comes after the body.
@@ -199,12 +195,12 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   onEnd(): void {
     this.isHalfClosed = true
-    this.#exchange.onHalfClosed()
+    const hasLeft = this.#context.nowMs() - this.#quietSinceMs >= giveUpGapMs
 
     // The user may send the request again, so a task must not get this copy later.
-    const hasGivenUp = this.#context.nowMs() - this.#quietSinceMs >= giveUpGapMs
-    if (hasGivenUp && this.#exchange.isUnsent) this.reset()
-    else this.#process()
+    if (hasLeft && this.#exchange.isUnsent) return this.reset()
+    this.#exchange.onHalfClosed(hasLeft)
+    this.#process()
   }
 
   onDrained(): void {

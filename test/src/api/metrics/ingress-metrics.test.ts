@@ -14,7 +14,7 @@ const http: HttpCount = {
   retries: 2,
   ejections: 1,
   latencySumMs: 1500,
-  statusClasses: [0, 0, 5, 0, 1, 0],
+  statusClasses: [3, 0, 5, 0, 1, 0],
   latencies: [...latencyBoundsMs.map((_, at) => (at === 0 ? 4 : 0)), 2],
   failures: failureKinds.map((kind) => (kind === 'connect' ? 1 : 0)),
 }
@@ -84,6 +84,7 @@ test('exports HTTP requests by listener and by task', () => {
   assertLine(`meshd_http_requests_in_flight{${entry}} 1`)
   assertLine(`meshd_http_responses_total{${entry},code="2xx"} 5`)
   assertLine(`meshd_http_responses_total{${entry},code="4xx"} 1`)
+  assertLine(`meshd_http_responses_total{${entry},code="499"} 3`)
   assertLine(`meshd_http_failures_total{${entry},reason="connect"} 1`)
   assertLine(`meshd_http_retries_total{${entry}} 2`)
   assertLine(`meshd_http_ejections_total{${entry}} 1`)

@@ -6,6 +6,7 @@ import { connect } from 'node:net'
 import { describe, test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { listSingleClients, outcomesOf } from '#manager/traffic/canary-outcomes.ts'
+import { giveUpGapMs } from '#model/stats/client-left.ts'
 import { clientGroupOf, clientRowOf } from '#model/traffic/client-groups.ts'
 import { compareFigures, toVersionFigures } from '#model/traffic/figures.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -117,7 +118,7 @@ describe('the outcomes of a canary', { concurrency: true }, () => {
       const opened = await open(t, isHttp2, (_, it) => waiting.push(it))
       const abandon = await opened.request()
       // A client that leaves at once is not counted.
-      await sleep(60)
+      await sleep(giveUpGapMs + 20)
       abandon()
       const split = opened.fixture.listener.routes.controlStats.ofSplit('svc/1')
       await eventually(() => assert.equal(split.open.size, 0))
@@ -129,7 +130,7 @@ describe('the outcomes of a canary', { concurrency: true }, () => {
   test('a client that does not send its body counts against no task', async (t) => {
     const { request, count, fixture } = await open(t, false, () => {})
     const abandon = await request('POST / HTTP/1.1\r\nContent-Length: 9')
-    await sleep(60)
+    await sleep(giveUpGapMs + 20)
     abandon()
     const split = fixture.listener.routes.controlStats.ofSplit('svc/1')
     await eventually(() => assert.equal(split.open.size, 0))

@@ -57,10 +57,10 @@ test('sums the published and internal ports of a service, and computes errors an
     ingress.serve('s1/internal/80', 't2', 10, { status: 503, latencyMs: 200 })
     ingress.http(web).requests += 2
     ingress.http(web).errors += 1
-    ingress.http(web).recordNoResponse()
+    ingress.http(web).recordResponse(499, 1)
   })
-  // Of 98 responses, number 93.1 is among the 10 that took 200 ms.
-  assert.deepEqual(rates().Http, { RequestsPerSecond: 100, ErrorRate: 0.11, P95Ms: 199.7 })
+  // Of 99 requests that have ended, number 94.05 is among the 10 that took 200 ms.
+  assert.deepEqual(rates().Http, { RequestsPerSecond: 100, ErrorRate: 0.11, P95Ms: 199.3 })
   const { tasks } = recorder.current()
   assert.deepEqual(
     ['t1', 't2'].map((id) => ratesOf(tasks.get(id) ?? [], latencyBoundsMs).Http?.ErrorRate),
@@ -223,7 +223,7 @@ test('a quiet service fails until its clients are served again, and then is not 
   assert.equal(state(), 'degraded')
   run(5, [ingress], () => ingress.serve(web, 't1', 1))
   assert.equal(state(), 'served')
-  run(30, [ingress], () => ingress.http(web).recordNoResponse())
+  run(30, [ingress], () => ingress.http(web).recordResponse(499, 1))
   assert.equal(state(), 'unanswered')
   run(310, [ingress])
   assert.equal(state(), null)
