@@ -196,7 +196,9 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     needsForwarding: () => ingress.overlayContainerCount > 0,
     onFaults: (faults) => agent.status.setHostFaults(faults),
   })
-  const stopVerdicts = options.traffic.watchFailures((ids) => agent.status.setFailingBackends(ids))
+  const stopVerdicts = options.traffic.watchFailures((verdicts) =>
+    agent.status.setBackendVerdicts(verdicts),
+  )
 
   const aliases = engine.networks && startAliases(options, engine.networks, agent, isOwnPid)
 

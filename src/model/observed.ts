@@ -279,7 +279,7 @@ export interface VolumeRecord {
 }
 
 /** The value of the gossiped record `node/status`: a node's report about itself. */
-export interface NodeRecord extends IngressStatus, NetworkStatus {
+export interface NodeRecord extends BackendVerdicts, IngressStatus, NetworkStatus {
   readonly description: NodeDescription
   /** The node accepts tasks: its container engine responds, and it is not shutting down. */
   readonly engineReady: boolean
@@ -307,14 +307,22 @@ export interface NodeRecord extends IngressStatus, NetworkStatus {
    * newer. Absent until the node has looked.
    */
   readonly hostFaults?: readonly string[]
-  /**
-   * The ids of the services and other backends for which this node's requests keep failing. Only this
-   * verdict is gossiped, and no figure, so it rarely changes.
-   */
-  readonly failingBackends?: readonly string[]
 }
 
-/** The most entries in `NodeRecord.failingBackends`. */
+/**
+ * Which services and other backends do not serve the clients of one node. Only these verdicts are
+ * gossiped, and no figure, so they rarely change.
+ */
+export interface BackendVerdicts {
+  /** The ids of the backends whose requests keep failing. */
+  readonly failingBackends?: readonly string[]
+  /** The ids of the backends whose clients keep leaving without a response. */
+  readonly unansweredBackends?: readonly string[]
+  /** The wall-clock time of the last failure, for each listed backend whose failures have paused. */
+  readonly failedUntil?: readonly { readonly id: string; readonly atMs: number }[]
+}
+
+/** The most entries in each list of `BackendVerdicts`. */
 export const maxFailingBackends = 16
 
 /**

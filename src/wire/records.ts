@@ -311,6 +311,11 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   certificate: z.object({ notBeforeMs: timeMs, notAfterMs: timeMs }).exactOptional(),
   hostFaults: z.array(text).max(16).exactOptional(),
   failingBackends: z.array(text).max(maxFailingBackends).exactOptional(),
+  unansweredBackends: z.array(text).max(maxFailingBackends).exactOptional(),
+  failedUntil: z
+    .array(z.object({ id: text, atMs: timeMs }))
+    .max(maxFailingBackends)
+    .exactOptional(),
   networkError: line.exactOptional(),
   guardError: line.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),

@@ -36,7 +36,7 @@ export const routesCheck: DoctorCheck = {
     ...checkWatchedFiles(examination),
     ...checkWatcher(examination),
     ...checkFallbackPorts(examination),
-    ...failingRequests(examination.view, 'route'),
+    ...failingRequests(examination, 'route'),
     ...checkResponses(examination),
     ...checkAccessLogs(examination),
   ],

@@ -61,7 +61,7 @@ export const publishedPortsCheck: DoctorCheck = {
   },
   findings: (examination, reachability) => [
     ...checkPublishedPorts(examination, reachability),
-    ...failingRequests(examination.view, 'port'),
+    ...failingRequests(examination, 'port'),
     ...checkLoad(examination),
   ],
   summary(examination) {

@@ -1,4 +1,5 @@
-// The rules for published ports and routes that no task can serve, or whose requests keep failing.
+// The rules for published ports and routes that no task can serve, or whose clients keep
+// getting errors or no response.
 import { recordOfContainer, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import {
@@ -14,7 +15,7 @@ import type { CompiledEdge } from '#model/edge/compile.ts'
 import { parseHttpUrl } from '#model/edge/http-url.ts'
 import { backendIdOf, type EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { nodesOf } from '#model/node.ts'
-import { taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { taskRecordOf, type BackendVerdicts, type ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/formats/port-list.ts'
 import { serviceById } from '#model/service.ts'
 import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
@@ -86,17 +87,47 @@ export function unservedFindings(
 /** Outlasts a node's verdict after the last error, so that no alert follows the end of an outage. */
 const failingHoldMs = maxErrorAgeMs + 30_000
 
+/** A backend that does not serve its clients, and what the nodes say about it. */
+interface FailingBackend {
+  readonly condition: Condition
+  /** The finding's title in the past tense. */
+  readonly whatWas: string
+  /** When the last request failed. Null if requests still fail on some node. */
+  readonly untilMs: number | null
+}
+
 /**
- * Reports the services, containers and outside servers whose clients keep getting errors. It leaves out
- * a closed route and the lack of a ready task, which other rules report with their causes.
+ * Reports the services, containers and outside servers whose clients keep getting errors, or keep leaving
+ * without a response. Once that has paused, it is only a warning: nothing fails now, but no visitor has
+ * shown that the site works again.
  *
  * @param kind - `route` selects the backends of the edge, and `port` the other services.
  */
-export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Condition[] {
+export function failingRequests({ view, nowMs }: HealthFacts, kind: 'port' | 'route'): Finding[] {
+  return failingBackendsOf(view, kind).map(({ condition, whatWas, untilMs }) => {
+    if (untilMs === null) return condition
+    // The time is from another node's clock.
+    const agoMs = Math.min(Math.max(0, nowMs - untilMs), failingHoldMs)
+    const what = `${whatWas} until ${Math.round(agoMs / 1000)} s ago`
+    return { ...condition, severity: 'warning', what }
+  })
+}
+
+const reportedIdsOf = (verdicts: BackendVerdicts | undefined): string[] => [
+  ...new Set([...(verdicts?.failingBackends ?? []), ...(verdicts?.unansweredBackends ?? [])]),
+]
+
+/** Leaves out a closed route and the lack of a ready task, which other rules report with their causes. */
+function failingBackendsOf(view: ClusterView, kind?: 'port' | 'route'): FailingBackend[] {
   const reports = nodesOf(view.catalog).flatMap((node) => {
     const record = liveRecordOf(view, node.id)
-    const ids = new Set(record?.ingressReady ? record.failingBackends : [])
-    return [...ids].map((id) => ({ id, node }))
+    if (!record?.ingressReady) return []
+    return reportedIdsOf(record).map((id) => ({
+      id,
+      node,
+      hasErrors: record.failingBackends?.includes(id) === true,
+      untilMs: record.failedUntil?.find((entry) => entry.id === id)?.atMs ?? Infinity,
+    }))
   })
   if (reports.length === 0) return []
 
@@ -108,32 +139,92 @@ export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Con
       .map(({ service }) => service.id),
   )
 
-  return [...Map.groupBy(reports, ({ id }) => id)].flatMap(([id, same]): Condition | [] => {
+  return [...Map.groupBy(reports, ({ id }) => id)].flatMap(([id, same]): FailingBackend | [] => {
     const upstream = upstreams.get(id)
     const backend = readyBackendOf(view, id, upstream)
     const isSelected = kind === undefined || kind === (upstream ? 'route' : 'port')
     if (backend === null || closed.has(id) || !isSelected) return []
 
     // A node speaks only of its own traffic, and only the edge sends any to containers and servers.
-    const witnesses = same
-      .map(({ node }) => node)
-      .filter((node) => backend.Kind === 'service' || servesEdge(view.catalog, node.id))
+    const witnesses = same.filter(
+      ({ node }) => backend.Kind === 'service' || servesEdge(view.catalog, node.id),
+    )
     if (witnesses.length === 0) return []
 
-    // The errors of a route's login server count to the route's backend.
-    const logins = listOf(loginServersOf(edge, id))
-    const otherCause = logins && `; the cause may be its login server ${logins}`
+    const hasErrors = witnesses.some((witness) => witness.hasErrors)
+    const agreeing = witnesses.filter((witness) => witness.hasErrors === hasErrors)
+    const describe = hasErrors ? describeErrors : describeLeaving
+    const { whatWas, ...problem } = describe({
+      ...backend,
+      nodes: listOf(namesOf(agreeing.map(({ node }) => node))),
+      logins: listOf(loginServersOf(edge, id)),
+      isLimited: serviceById(view.catalog, id)?.labels[maxRequestsLabel] !== undefined,
+    })
+    const untilMs = Math.max(...witnesses.map((witness) => witness.untilMs))
     return {
-      kind: 'requests-failing',
-      id,
-      subject: backend.Name,
-      severity: 'error',
-      what: `requests to ${backend.Kind} ${backend.Name} keep failing`,
-      why: `on ${listOf(namesOf(witnesses))}, at least a third of the latest requests got a 5xx or a broken response${otherCause}`,
-      hint: `see why in \`meshctl tap --errors\`, ${logins && 'check the login server, '}and read the log of ${backend.Name}`,
-      holdMs: failingHoldMs,
+      condition: {
+        kind: 'requests-failing',
+        id,
+        subject: backend.Name,
+        severity: 'error',
+        ...problem,
+        holdMs: failingHoldMs,
+      },
+      whatWas,
+      untilMs: Number.isFinite(untilMs) ? untilMs : null,
     }
   })
+}
+
+const maxRequestsLabel = 'mesh.max-requests'
+
+/** What the text about a failing backend is made of. */
+interface BackendFacts {
+  readonly Kind: string
+  readonly Name: string
+  /** The names of the nodes that report it. */
+  readonly nodes: string
+  /** The login servers of its routes, whose errors and delays count to the backend. Empty without any. */
+  readonly logins: string
+  /** It is a service with `mesh.max-requests`. */
+  readonly isLimited: boolean
+}
+
+type BackendProblem = Pick<Finding, 'what' | 'why' | 'hint'> & Pick<FailingBackend, 'whatWas'>
+
+const blameLogins = (logins: string): string =>
+  logins && `; the cause may be its login server ${logins}`
+
+function describeErrors({ Kind, Name, nodes, logins, isLimited }: BackendFacts): BackendProblem {
+  const surplus = isLimited
+    ? `; requests that wait too long at its ${maxRequestsLabel} get 503`
+    : ''
+  return {
+    what: `requests to ${Kind} ${Name} keep failing`,
+    whatWas: `requests to ${Kind} ${Name} failed`,
+    why: `on ${nodes}, at least a third of the latest requests got a 5xx or a broken response${blameLogins(logins)}${surplus}`,
+    hint: `see why in \`meshctl tap --errors\`, ${logins && 'check the login server, '}and read the log of ${Name}`,
+  }
+}
+
+function describeLeaving(facts: BackendFacts): BackendProblem {
+  const { Kind, Name, nodes, logins } = facts
+  return {
+    what: `most clients of ${Kind} ${Name} leave before it answers`,
+    whatWas: `most clients of ${Kind} ${Name} left unanswered`,
+    why: `on ${nodes}, over half of the requests ended that way for at least a minute${blameLogins(logins)}`,
+    hint: hintForLeaving(facts),
+  }
+}
+
+function hintForLeaving({ Kind, Name, isLimited }: BackendFacts): string {
+  if (Kind !== 'service') {
+    return 'see the slow paths and the busiest clients in `meshctl tap --summary`, and block those that flood it'
+  }
+  const look = `see the slow paths and the busiest clients in \`meshctl tap ${Name} --summary\``
+  return isLimited
+    ? `it has ${maxRequestsLabel} already, so ${look}; if most time is "wait", block the clients that flood it or add replicas; if it is "answer", lower the limit or read the log of ${Name}`
+    : `${look}; if it is flooded, run \`meshctl service update --label-add ${maxRequestsLabel}=N ${Name}\`, where N is about twice the number of the application's workers`
 }
 
 /**
@@ -142,14 +233,14 @@ export function failingRequests(view: ClusterView, kind?: 'port' | 'route'): Con
  * until the nodes that have taken over its clients can have their own.
  */
 export function failingRequestVerdicts({ view, nowMs }: HealthFacts): Verdict[] {
-  const conditions = failingRequests(view)
+  const conditions = failingBackendsOf(view).map(({ condition }) => condition)
   const reported = new Set(
     nodesOf(view.catalog)
       .filter(
         ({ state, updatedAtMs }) =>
           state !== 'down' || Math.abs(nowMs - updatedAtMs) < failingHoldMs,
       )
-      .flatMap(({ id }) => view.observed.nodes.get(id)?.failingBackends ?? []),
+      .flatMap(({ id }) => reportedIdsOf(view.observed.nodes.get(id))),
   )
   for (const { id } of conditions) reported.delete(id)
   return [...conditions, ...Array.from(reported, (id) => undecided('requests-failing', id))]

@@ -24,6 +24,14 @@ const minRepeats = 3
 /** A lasting failure has errors over at least this time, the latest of them within `maxErrorAgeMs`. */
 const minFailureSpanMs = 60_000
 export const maxErrorAgeMs = 90_000
+/**
+ * Clients keep leaving if most of them have left in each of `minLeavingPeriods` periods in a row. A
+ * period is as long as a usual long poll, so it includes the polls that are answered.
+ */
+const leavingPeriodMs = 30_000
+const minLeavingPeriods = 3
+/** Fewer clients may be one person who reloads a page that holds a long poll. */
+const minLeavingClients = 10
 
 /** Returns how the latest requests have ended, or null if there is none to judge by. */
 export function servingStateOf({ Ended, Errors, Unanswered }: OutcomeTrend): ServingState | null {
@@ -55,7 +63,36 @@ export function keepsFailing(trend: OutcomeTrend, stepMs: number): boolean {
   const first = Errors.findIndex((count) => count > 0)
   const last = Errors.findLastIndex((count) => count > 0)
   const isLasting = (last - first) * stepMs >= minFailureSpanMs
-  const isCurrent = (Errors.length - last) * stepMs <= maxErrorAgeMs
-  const isRepeated = Math.round(Errors.reduce((sum, count) => sum + count, 0)) >= minRepeats
-  return isLasting && isCurrent && isRepeated && servingStateOf(trend) === 'failing'
+  const isRepeated = Math.round(sumOf(Errors)) >= minRepeats
+  return isLasting && isCurrent(Errors, stepMs) && isRepeated && servingStateOf(trend) === 'failing'
 }
+
+/**
+ * Whether most clients have left without a response for a minute, and still do. Many clients that leave
+ * at one moment have not, as when a network with open long polls goes offline.
+ */
+export function keepsLosingClients(trend: OutcomeTrend, stepMs: number): boolean {
+  const { Ended, Unanswered } = trend
+  if (!isCurrent(Unanswered, stepMs) || servingStateOf(trend) !== 'unanswered') return false
+
+  const stepsPerPeriod = leavingPeriodMs / stepMs
+  const lastStep = Unanswered.findLastIndex((count) => count > 0)
+  let periods = 0
+  let clients = 0
+  for (let to = lastStep + 1; to > 0; to -= stepsPerPeriod) {
+    const from = Math.max(0, to - stepsPerPeriod)
+    const ended = sumOf(Ended.slice(from, to))
+    const left = sumOf(Unanswered.slice(from, to))
+    if (ended === 0) continue
+    if (left <= ended / 2) break
+    periods += 1
+    clients += left
+  }
+  return periods >= minLeavingPeriods && Math.round(clients) >= minLeavingClients
+}
+
+/** Whether the latest step with a count lies within `maxErrorAgeMs`. */
+const isCurrent = (counts: readonly number[], stepMs: number): boolean =>
+  counts.slice(-maxErrorAgeMs / stepMs).some((count) => count > 0)
+
+const sumOf = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count, 0)

@@ -8,6 +8,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import {
   maxGenericResources,
   maxPlugins,
+  type BackendVerdicts,
   type DiskFault,
   type DiskPressure,
   type HostFault,
@@ -98,10 +99,15 @@ export class NodeStatusReporter {
     this.#update({ edgeAliases })
   }
 
-  setFailingBackends(failingBackends: readonly string[]): void {
-    const { failingBackends: _former, ...record } = this.#record
+  setBackendVerdicts(verdicts: BackendVerdicts): void {
+    const {
+      failingBackends: _failing,
+      unansweredBackends: _unanswered,
+      failedUntil: _until,
+      ...record
+    } = this.#record
     this.#record = record
-    this.#update(failingBackends.length === 0 ? {} : { failingBackends })
+    this.#update(verdicts)
   }
 
   setHostFaults(hostFaults: readonly HostFault[]): void {

@@ -1,6 +1,6 @@
 import { LoadHistory } from '#model/stats/load-history.ts'
 import { loadField, loadWidth, rounded, type Load } from '#model/stats/load.ts'
-import { keepsFailing, type OutcomeTrend } from '#model/stats/serving.ts'
+import type { OutcomeTrend } from '#model/stats/serving.ts'
 
 /** The steps of a history: 15 minutes. */
 export const historySteps = 90
@@ -70,11 +70,6 @@ export class LoadWindows {
       Errors: this.#trend(key, loadField.errors, endMs),
       Unanswered: this.#trend(key, loadField.statuses, endMs),
     }
-  }
-
-  /** Returns the keys whose requests keep failing. */
-  failingKeys(endMs: number): string[] {
-    return this.history.keys().filter((key) => keepsFailing(this.outcomes(key, endMs), stepMs))
   }
 
   /** Returns one element of the load per second in each step of the last 5 minutes. Empty if all are 0. */

@@ -1,6 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
-import { maxFailingBackends, type ClusterView } from '#model/observed.ts'
+import { maxFailingBackends, type BackendVerdicts, type ClusterView } from '#model/observed.ts'
 import { LoadHistory } from '#model/stats/load-history.ts'
 import {
   addLoad,
@@ -13,12 +13,17 @@ import {
   type Load,
 } from '#model/stats/load.ts'
 import { routeOwnersOf, type CountOwner } from '#model/stats/route-owners.ts'
-import { maxErrorAgeMs, type OutcomeTrend } from '#model/stats/serving.ts'
+import {
+  keepsFailing,
+  keepsLosingClients,
+  maxErrorAgeMs,
+  type OutcomeTrend,
+} from '#model/stats/serving.ts'
 import { taskById } from '#model/task.ts'
 import { maxSeries, othersId, parseListenerKey, unroutedId } from '#wire/ingress-series.ts'
 import { downstreamLoadOf, hostLoadOf, trafficLoadOf } from './count-loads.ts'
 import type { CountIncreases, CountInterval, IngressCounters } from './ingress-counters.ts'
-import { historySteps, LoadWindows, type LoadSummary } from './load-windows.ts'
+import { historySteps, LoadWindows, stepMs, type LoadSummary } from './load-windows.ts'
 
 /**
  * Current rates are means over this time. A report is up to a second old, so the error of a rate
@@ -32,6 +37,8 @@ const maxReportSpanMs = 5000
 
 /** The time between two searches for failing backends, and for histories that can be freed. */
 const verdictIntervalMs = 15_000
+/** A backend's failures have paused if there was none for this long. */
+const minPauseMs = 20_000
 
 /** The time over which replicas are compared. It is long, because a slow replica gets few requests. */
 const comparisonSpanMs = 120_000
@@ -91,11 +98,13 @@ export class TrafficRecorder {
     width: loadField.statuses,
     maxKeys: maxSeries.httpTasks,
   })
+  /** When each backend last had an error or a client that left, in wall-clock time. Only these are judged. */
+  readonly #failedAtMs = new Map<string, number>()
   /** The open connections are in the history up to this time. */
   #openUntilMs: number | null = null
   #expiredAtMs = -Infinity
   #lastVerdictMs = -Infinity
-  #onVerdict: ((failingBackends: readonly string[]) => void) | null = null
+  #onVerdict: ((verdicts: BackendVerdicts) => void) | null = null
 
   constructor({ clock, view, counters }: TrafficRecorderDeps) {
     this.#clock = clock
@@ -124,11 +133,11 @@ export class TrafficRecorder {
     if (toMs - this.#lastVerdictMs < verdictIntervalMs) return
     this.#lastVerdictMs = toMs
     this.#expire(toMs)
-    this.#onVerdict?.(this.#failingBackends().slice(0, maxFailingBackends))
+    this.#onVerdict?.(this.#judgeBackends())
   }
 
-  /** Tells `listener` regularly which backends keep failing. Returns a function that stops this. */
-  watchFailures(listener: (failingBackends: readonly string[]) => void): () => void {
+  /** Tells `listener` regularly which backends do not serve their clients. Returns a function that stops this. */
+  watchFailures(listener: (verdicts: BackendVerdicts) => void): () => void {
     this.#onVerdict = listener
     return () => void (this.#onVerdict = null)
   }
@@ -191,6 +200,8 @@ export class TrafficRecorder {
 
   #addToBackend(id: string | undefined, load: Load, fromMs: number, toMs: number): void {
     if (!id) return
+    const hasFailures = Boolean(load[loadField.errors] || load[loadField.statuses])
+    if (hasFailures) this.#failedAtMs.set(id, this.#clock.nowMs())
     if (this.#isService(id)) this.#services.add(id, load, fromMs, toMs)
     else this.#services.current.add(id, load, fromMs, toMs)
   }
@@ -246,18 +257,35 @@ export class TrafficRecorder {
     }
   }
 
-  /** Returns the ids of the backends whose requests keep failing, as a whole or on one router. */
-  #failingBackends(): string[] {
+  /**
+   * Finds the backends that keep failing, as a whole or on one router, and those whose clients keep
+   * leaving a router or a port. A service that gives up on its own call to another is no such client.
+   */
+  #judgeBackends(): BackendVerdicts {
+    if (this.#failedAtMs.size === 0) return {}
     const endMs = this.#settle()
-    const { history } = this.#totals
-    const hasErrors = (key: string): boolean =>
-      (history.sum(key, endMs - maxErrorAgeMs, endMs)[loadField.errors] ?? 0) > 0
-    if (!history.keys().some(hasErrors)) return []
+    const trendsOf = (windows: LoadWindows, backendOf: (key: string) => string | undefined) =>
+      windows.history.keys().flatMap((key) => {
+        const id = backendOf(key) ?? ''
+        return this.#failedAtMs.has(id) ? { id, trend: windows.outcomes(key, endMs) } : []
+      })
+    const owners = this.#routeOwners()
+    const services = trendsOf(this.#services, (id) => id)
+    const routes = trendsOf(this.#routes, (name) => owners.get(name)?.backendId)
+    const ports = trendsOf(this.#ports, (key) => parseListenerKey(key)?.serviceId)
 
-    const ofRoutes = this.#routes
-      .failingKeys(endMs)
-      .flatMap((name) => this.#routeOwners().get(name)?.backendId ?? [])
-    return [...new Set([...this.#services.failingKeys(endMs), ...ofRoutes])].sort()
+    const failingBackends = idsWhere(keepsFailing, [...services, ...routes])
+    const unansweredBackends = idsWhere(keepsLosingClients, [...routes, ...ports])
+    const pausedBeforeMs = this.#clock.nowMs() - minPauseMs
+    const failedUntil = [...new Set([...failingBackends, ...unansweredBackends])]
+      .map((id) => ({ id, atMs: Math.round(this.#failedAtMs.get(id) ?? 0) }))
+      .filter(({ atMs }) => atMs < pausedBeforeMs)
+      .slice(0, maxFailingBackends)
+    return {
+      ...(failingBackends.length > 0 && { failingBackends }),
+      ...(unansweredBackends.length > 0 && { unansweredBackends }),
+      ...(failedUntil.length > 0 && { failedUntil }),
+    }
   }
 
   /** Returns the requests and bytes per second in the last 5 minutes, for each service with a history. */
@@ -329,6 +357,9 @@ export class TrafficRecorder {
     this.#totals.expire(nowMs)
     this.#tasks.expire(nowMs)
     this.#recentTasks.expire(nowMs)
+    for (const [id, atMs] of this.#failedAtMs) {
+      if (this.#clock.nowMs() - atMs > maxErrorAgeMs) this.#failedAtMs.delete(id)
+    }
   }
 
   #isService(id: string): boolean {
@@ -343,6 +374,15 @@ export class TrafficRecorder {
   #serviceOf(task: string): string | undefined {
     return taskById(this.#view().catalog, task)?.serviceId
   }
+}
+
+/** Returns the sorted ids of the backends with a trend that meets `rule`, as many as a record takes. */
+function idsWhere(
+  rule: (trend: OutcomeTrend, stepMs: number) => boolean,
+  trends: readonly { readonly id: string; readonly trend: OutcomeTrend }[],
+): string[] {
+  const ids = trends.filter(({ trend }) => rule(trend, stepMs)).map(({ id }) => id)
+  return [...new Set(ids)].sort().slice(0, maxFailingBackends)
 }
 
 const requestLists = ['routes', 'httpPorts', 'httpCalls'] as const

@@ -97,6 +97,8 @@ export class HostileRecords {
     const host = {
       certificate: { notBeforeMs: 0, notAfterMs: this.#pick([0, 253_402_300_799_000]) },
       failingBackends: ['unknown'],
+      unansweredBackends: ['unknown'],
+      failedUntil: [{ id: 'unknown', atMs: 0 }],
       hostFaults: this.#pick([[], ['rules-flushed', 'unknown']]),
     }
     const unreachablePeers = this.#unreachablePeers

@@ -201,6 +201,40 @@ test('a service that runs but keeps answering with errors is reported, and no un
   await expectEvents(cluster, /^Resolved: /)
 })
 
+test('a site whose clients keep leaving is reported with the command that limits it', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80' } })
+  await cluster.run(10)
+  patchRecord(cluster, 'n2', { unansweredBackends: [cluster.service('web').id, 'unknown'] })
+  await cluster.run(60)
+  await expectEvents(cluster, /^Most clients of service web leave before it answers$/)
+  const finding = reportOf(cluster).Findings.find(({ Check }) => Check === 'routes')
+  assert.equal(finding?.Severity, 'error')
+  assert.match(finding.Remedy, /`meshctl service update --label-add mesh.max-requests=N web`/)
+
+  patchRecord(cluster, 'n2', { unansweredBackends: [] })
+  await expectEvents(cluster, /^Resolved: /)
+})
+
+test('failures that have paused on every node are a warning with their age', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.addService('web')
+  await cluster.run(10)
+  const { id } = cluster.service('web')
+  const findings = (): string[] =>
+    reportOf(cluster)
+      .Findings.filter(({ Problem }) => Problem.startsWith('requests to'))
+      .map(({ Severity, Problem }) => `${Severity}: ${Problem.split(':')[0]}`)
+  const pausedFor = (ageMs: number) => [{ id, atMs: cluster.nowMs - ageMs }]
+
+  patchRecord(cluster, 'n2', { failingBackends: [id], failedUntil: pausedFor(70_000) })
+  patchRecord(cluster, 'n3', { failingBackends: [id] })
+  assert.deepEqual(findings(), ['error: requests to service web keep failing'])
+  patchRecord(cluster, 'n3', { failedUntil: pausedFor(40_000) })
+  assert.deepEqual(findings(), ['warning: requests to service web failed until 40 s ago'])
+})
+
 test('failing requests are not resolved by the loss of the last ready task, the leader or their node', async () => {
   const cluster = new NotifiedCluster()
   cluster.addService('web')

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import type { BackendVerdicts } from '#model/observed.ts'
 import { loadField, ratesOf } from '#model/stats/load.ts'
 import { findOutliers } from '#model/stats/outliers.ts'
 import { servingStateOf } from '#model/stats/serving.ts'
@@ -229,17 +230,71 @@ test('a quiet service fails until its clients are served again, and then is not 
   assert.equal(state(), null)
 })
 
+/** Watches the verdicts, and lets clients of a port or an internal call leave. */
+function watchVerdicts() {
+  const world = setUp()
+  const verdicts: BackendVerdicts[] = []
+  world.recorder.watchFailures((verdict) => verdicts.push(verdict))
+  const leave = (count: number, key = web): void => {
+    for (let left = 0; left < count; left++) world.ingress.http(key).recordResponse(499, 3000)
+  }
+  const run = (seconds: number, work?: () => void) => world.run(seconds, [world.ingress], work)
+  return { ...world, verdicts, leave, run }
+}
+
 test('a backend is named while its requests keep failing, but not for a burst', () => {
-  const { run, recorder, ingress } = setUp()
-  let named: readonly string[] | undefined
-  recorder.watchFailures((ids) => (named = ids))
+  const { clock, run, verdicts, ingress } = watchVerdicts()
   const fail = (): void => ingress.serve(web, 't1', 1, { status: 503 })
-  run(30, [ingress], fail)
-  assert.deepEqual(named, [])
-  run(60, [ingress], fail)
-  assert.deepEqual(named, ['s1'])
-  run(110, [ingress])
-  assert.deepEqual(named, [])
+  run(30, fail)
+  assert.deepEqual(verdicts.at(-1), {})
+  run(60, fail)
+  assert.deepEqual(verdicts.at(-1), { failingBackends: ['s1'] })
+  const failedUntil = [{ id: 's1', atMs: clock.nowMs() }]
+  run(40)
+  assert.deepEqual(verdicts.at(-1), { failingBackends: ['s1'], failedUntil })
+  run(70)
+  assert.deepEqual(verdicts.at(-1), {})
+})
+
+test('a site is named while its clients keep leaving, also if it has never answered', () => {
+  const { run, verdicts, leave, ingress } = watchVerdicts()
+  run(50, () => leave(1))
+  assert.deepEqual(verdicts.at(-1), {})
+  run(30, () => leave(1))
+  assert.deepEqual(verdicts.at(-1), { unansweredBackends: ['s1'] })
+  run(20, () => ingress.serve(web, 't1', 5))
+  assert.deepEqual(verdicts.at(-1), {})
+})
+
+test('a quiet site is named once ten clients in a row have left', () => {
+  const { run, verdicts, leave } = watchVerdicts()
+  run(1)
+  for (let clients = 0; clients < 10; clients++) {
+    assert.deepEqual(verdicts.at(-1), {})
+    leave(1)
+    run(20)
+  }
+  assert.deepEqual(verdicts.at(-1)?.unansweredBackends, ['s1'])
+})
+
+test('a service that answers its long polls is never named, even if all its clients leave at once', () => {
+  for (const pollSeconds of [10, 25, 60]) {
+    const { run, verdicts, leave, ingress } = watchVerdicts()
+    // All polls are answered at the same moment, so only clients that leave end a request in between.
+    for (let poll = 0; poll < 8; poll++) {
+      run(pollSeconds, () => leave(1))
+      ingress.serve(web, 't1', 100, { latencyMs: pollSeconds * 1000 })
+    }
+    run(5, () => leave(20))
+    run(100)
+    assert.deepEqual(verdicts.flatMap(Object.keys), [], `polls of ${pollSeconds} s`)
+  }
+})
+
+test('a service whose callers cancel their calls is not named', () => {
+  const { run, verdicts, leave } = watchVerdicts()
+  run(120, () => leave(1, 's1/internal/80'))
+  assert.deepEqual(verdicts.flatMap(Object.keys), [])
 })
 
 test('a service whose only clients have left is not called served', () => {
