@@ -39,6 +39,8 @@ const line = z.object({
   method: text,
   host: text,
   path: text,
+  /** Empty if the request has none. Absent if it was not recorded, as by version 1.1. */
+  userAgent: text.exactOptional(),
   status: z.int().min(0).max(999),
   route: text,
   service: text,

@@ -44,6 +44,7 @@ export function renderRequests(
       Method: line.method,
       Host: line.host,
       Path: line.path,
+      UserAgent: line.userAgent ?? null,
       Status: line.status,
       Route: router ? escapeTapText(router.name) : line.route,
       Service,

@@ -3,7 +3,8 @@ import { clientClosedRequest } from '#model/stats/client-left.ts'
 import { isClientFailure, type FailureKind } from '#wire/ingress-series.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { NotableKind } from '#wire/tap.ts'
-import type { RequestHead } from '../http/message/message.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import { indexOfField, type RequestHead } from '../http/message/message.ts'
 
 /** The phases of a request, as indexes of `RequestTrace.spentMs`. `TapPhases` describes them. */
 export const phases = { guards: 0, wait: 1, connect: 2, answer: 3, send: 4 } as const
@@ -11,19 +12,25 @@ export const phases = { guards: 0, wait: 1, connect: 2, answer: 3, send: 4 } as 
 type TracePhase = (typeof phases)[keyof typeof phases]
 
 /** The most bytes that a trace keeps of each part of a head. */
-const maxBytes = { method: 16, host: 260, target: 236 }
+const maxBytes = { method: 16, host: 260, target: 236, userAgent: 256 }
+const userAgentName = ascii('user-agent')
 /** A request is slow if its response begins this late. A long download or a WebSocket is not slow. */
 const slowMs = 500
 const noStep = -1
 
 /** What a tap shows of one request. It is pooled, and recording allocates nothing. */
 export class RequestTrace {
-  /** The method, the host and the target, one after the other. */
-  readonly bytes: Buffer = Buffer.alloc(maxBytes.method + maxBytes.host + maxBytes.target)
+  /** The method, the host, the target and the user agent, one after the other. */
+  readonly bytes: Buffer = Buffer.alloc(
+    maxBytes.method + maxBytes.host + maxBytes.target + maxBytes.userAgent,
+  )
   methodTo = 0
   hostTo = 0
   targetTo = 0
   isTargetCut = false
+  /** Whether `setRequest` copies the user agent, which then ends at `userAgentTo`. */
+  hasUserAgent = false
+  userAgentTo = 0
   readonly spentMs: Float64Array = new Float64Array(Object.keys(phases).length)
   requestNumber = 0
   client = ''
@@ -60,7 +67,7 @@ export class RequestTrace {
     this.requestNumber = requestNumber
     this.client = client
     this.caller = caller
-    this.methodTo = this.hostTo = this.targetTo = 0
+    this.methodTo = this.hostTo = this.targetTo = this.userAgentTo = 0
     this.isTargetCut = false
     this.route = this.endpoint = this.failure = null
     this.status = clientClosedRequest
@@ -74,7 +81,7 @@ export class RequestTrace {
     for (let phase = 0; phase <= phases.send; phase++) this.spentMs[phase] = 0
   }
 
-  /** Copies the request line and the host. */
+  /** Copies the request line, the host and perhaps the user agent. */
   setRequest(head: RequestHead, route: HttpRoute | null, hidesPath: boolean): void {
     const { fields, targetFrom } = head
     const { bytes } = fields
@@ -84,6 +91,14 @@ export class RequestTrace {
     this.hostTo = this.#copy(this.methodTo, bytes, head.hostFrom, head.hostTo, maxBytes.host)
     this.targetTo = this.#copy(this.hostTo, bytes, targetFrom, targetTo, maxBytes.target)
     this.isTargetCut = targetTo - targetFrom > maxBytes.target
+    if (this.hasUserAgent) this.#copyUserAgent(head)
+  }
+
+  #copyUserAgent({ fields }: RequestHead): void {
+    const index = indexOfField(fields, userAgentName)
+    const from = index < 0 ? 0 : fields.valueFrom(index)
+    const to = index < 0 ? 0 : fields.valueTo(index)
+    this.userAgentTo = this.#copy(this.targetTo, fields.bytes, from, to, maxBytes.userAgent)
   }
 
   /** Ends the current phase. After a retry, a phase is entered again, and its times add up. */
@@ -152,12 +167,16 @@ export class RequestTrace {
     return this.changedAtMs - this.#startedAtMs
   }
 
+  get isSlow(): boolean {
+    return this.durationMs - this.spentIn(phases.send) >= slowMs
+  }
+
   /** Why the ended request is kept for later taps, or null. `failed` is what `RequestRecord` counts as an error. */
   get notable(): NotableKind | null {
     const isBroken = this.failure !== null && !isClientFailure(this.failure)
     const hasValidHead = this.methodTo > 0
     if (hasValidHead && (this.status >= 500 || isBroken)) return 'failed'
-    if (this.durationMs - this.spentIn(phases.send) >= slowMs) return 'slow'
+    if (this.isSlow) return 'slow'
     return this.status >= 400 && this.status !== clientClosedRequest ? 'refused' : null
   }
 

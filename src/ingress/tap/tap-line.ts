@@ -26,6 +26,7 @@ export function toTapLine(trace: RequestTrace, requestId: string, ageMs: number)
     method: bytes.toString('latin1', 0, methodTo),
     host: bytes.toString('latin1', methodTo, hostTo),
     path: trace.isTargetCut ? `${path}...` : path,
+    ...(trace.hasUserAgent && { userAgent: bytes.toString('latin1', targetTo, trace.userAgentTo) }),
     status: trace.status,
     route: trace.route?.name ?? '',
     service: trace.service,

@@ -37,6 +37,11 @@ const leaseMs = 15_000
 const maxNotableRoutes = 64
 const maxEarlierAgeMs = 3_600_000
 const maxFreeTraces = 512
+/**
+ * For this long after a slow request, traces copy the user agent although no tap is open. On a flooded
+ * site, the requests that end during a tap have begun before it. A healthy node is spared the work.
+ */
+const userAgentsAfterSlowMs = 60_000
 
 /** One worker's open taps, and the notable requests that a new tap starts with. */
 export class Taps {
@@ -47,6 +52,7 @@ export class Taps {
     maxSize: maxNotableRoutes,
   })
   #open: OpenTap[] = []
+  #copiesUserAgentsUntilMs = -Infinity
 
   constructor(context: TapContext) {
     this.#context = context
@@ -57,6 +63,7 @@ export class Taps {
   begin(requestNumber: number, client: string, peer: Pick<DownstreamPeer, 'call'>): RequestTrace {
     const trace = this.#traces.acquire()
     trace.begin(requestNumber, client, peer.call?.callerName ?? null)
+    trace.hasUserAgent = this.#open.length > 0 || trace.changedAtMs < this.#copiesUserAgentsUntilMs
     return trace
   }
 
@@ -112,6 +119,8 @@ export class Taps {
   }
 
   #keep(trace: RequestTrace, kind: NotableKind): void {
+    if (trace.isSlow) this.#copiesUserAgentsUntilMs = trace.changedAtMs + userAgentsAfterSlowMs
+
     const key = trace.route?.name ?? trace.service
     let kept = this.#notable.get(key)
     if (kept === undefined) {

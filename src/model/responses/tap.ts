@@ -47,6 +47,8 @@ export interface TappedRequest extends TapPhases {
   readonly Host: string
   /** The path, and the query without its values: `/search?q=&page=`. */
   readonly Path: string
+  /** The first 256 bytes of `User-Agent`. Null if it was not recorded, because the request began before the tap. */
+  readonly UserAgent: string | null
   /** 499 if the client left before the response. */
   readonly Status: number
   readonly Route: string

@@ -4,7 +4,8 @@ import type { TapFlags } from './tap.ts'
 
 const help = `
 It shows the edge's routes, HTTP ports, and calls to ports of mesh.http. It begins with a few failed,
-refused and slow requests of the last hour. It shows no bodies, header fields or values of queries.
+refused and slow requests of the last hour. It shows no bodies or values of queries, and of the
+header fields only Host and User-Agent. The status 499 means that the client left before the response.
 
 A request's time is split into guards (middlewares), wait (for a ready task), connect, answer (until
 the task's response begins) and send. A line leaves out the parts below 1 ms.
@@ -26,7 +27,10 @@ export function addTapCommand(program: Command, withSession: WithSession): void 
     .option('--client <client>', 'Show only this address, subnet or calling service')
     .option('--min-duration <duration>', 'Show only requests that took at least this long')
     .option('--route <name>', 'Show only this route')
-    .option('--summary', 'Show a live table by path; piped, it is printed every 5 s')
+    .option(
+      '--summary',
+      'Show live tables by path, network and user agent; piped, they are printed every 5 s',
+    )
     .addOption(
       new Option(
         '--errors',

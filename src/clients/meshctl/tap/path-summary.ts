@@ -1,4 +1,5 @@
 import type { TappedRequest } from '#model/responses/tap.ts'
+import { clientClosedRequest } from '#model/stats/client-left.ts'
 import { truncate } from '../output/format.ts'
 import type { ListingRow } from '../output/listing.ts'
 import { formatElapsed, phaseFields } from './request-line.ts'
@@ -9,6 +10,7 @@ export const summaryColumns = {
   Requests: 'REQUESTS',
   Refused: '4XX',
   Failed: '5XX',
+  Left: 'LEFT',
   Median: 'P50',
   P95: 'P95',
   Phase: 'MOST TIME',
@@ -19,6 +21,7 @@ interface PathTotals {
   requests: number
   refused: number
   failed: number
+  left: number
   totalMs: number
   readonly latest: TappedRequest[]
 }
@@ -39,7 +42,7 @@ export class PathSummary {
     const { Method, Host, Path, Status, DurationMs, SendMs } = request
     const name = `${Method} ${Host}${Path.replace(/\?.*/, '').replaceAll(idSegment, '*')}`
     const key = this.#paths.has(name) || this.#paths.size < maxPaths ? name : '(other paths)'
-    const empty = { requests: 0, refused: 0, failed: 0, totalMs: 0, latest: [] }
+    const empty = { requests: 0, refused: 0, failed: 0, left: 0, totalMs: 0, latest: [] }
     const totals = this.#paths.getOrInsert(key, empty)
 
     // Nobody waits for the end of a WebSocket.
@@ -47,7 +50,8 @@ export class PathSummary {
       Status === 101 ? { ...request, DurationMs: DurationMs - SendMs, SendMs: 0 } : request
     totals.requests += 1
     totals.totalMs += sample.DurationMs
-    if (Status >= 500) totals.failed += 1
+    if (Status === clientClosedRequest) totals.left += 1
+    else if (Status >= 500) totals.failed += 1
     else if (Status >= 400) totals.refused += 1
     if (totals.latest.push(sample) > maxSamples) totals.latest.shift()
   }
@@ -56,12 +60,13 @@ export class PathSummary {
   rows(): ListingRow[] {
     return [...this.#paths]
       .sort(([, left], [, right]) => right.totalMs - left.totalMs)
-      .map(([Path, { requests, refused, failed, latest }]) => ({
+      .map(([Path, { requests, refused, failed, left, latest }]) => ({
         fields: {
           Path,
           Requests: String(requests),
           Refused: String(refused),
           Failed: String(failed),
+          Left: String(left),
           Median: formatElapsed(percentileMs(latest, 0.5)),
           P95: formatElapsed(percentileMs(latest, 0.95)),
           Phase: longestPhase(latest),

@@ -8,6 +8,7 @@ import { parseTemplate } from '../output/template.ts'
 import { usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { Screen } from '../top/screen.ts'
+import { ClientSummary } from './client-summary.ts'
 import { listErrors } from './errors.ts'
 import { PathSummary, summaryColumns } from './path-summary.ts'
 import { formatRequest } from './request-line.ts'
@@ -24,6 +25,7 @@ export interface TapFlags extends Pick<TapQuery, 'status' | 'path' | 'client' | 
 /** A piped summary is printed after this many batches, which take 5 s. */
 const batchesPerSummary = 10
 const maxWarningLines = 6
+const minPathLines = 4
 const maxRefusedCalls = 5
 const maxRefusalAgeMs = 3_600_000
 
@@ -139,14 +141,18 @@ async function showSummary(
 ): Promise<void> {
   const isLive = io.isTerminal && flags.stream && flags.format === undefined
   using screen = isLive ? openScreen(quit) : null
-  const summary = new PathSummary()
+  const paths = new PathSummary()
+  const clients = new ClientSummary()
   const remarks: string[] = []
   let dropped = 0
   let batchCount = 0
 
   for await (const { Requests, Dropped, Missing, Warnings } of batches) {
     // The earlier requests are the worst, and would distort the figures.
-    for (const request of Requests) if (!request.IsEarlier) summary.add(request)
+    for (const request of Requests.filter(({ IsEarlier }) => !IsEarlier)) {
+      paths.add(request)
+      clients.add(request)
+    }
     dropped += Dropped
     batchCount += 1
     remarks.push(...Warnings)
@@ -157,17 +163,22 @@ async function showSummary(
     ].map((warning) => `warning: ${warning}`)
 
     if (screen !== null) {
-      drawSummary(screen, summary, warnings)
+      drawSummary(screen, { paths, clients }, warnings)
     } else if (batchCount % batchesPerSummary === 0) {
       for (const warning of warnings) io.err(`${warning}\n`)
-      printListing(io, summaryColumns, summary.rows(), flags)
+      printListing(io, summaryColumns, paths.rows(), flags)
+      if ((flags.format ?? 'table') === 'table') io.out(clients.format())
       if (!flags.stream) return
     }
   }
 }
 
 /** Draws a compact table. The path comes last, because a narrow terminal cuts the lines. */
-function drawSummary(screen: Screen, summary: PathSummary, warnings: readonly string[]): void {
+function drawSummary(
+  screen: Screen,
+  { paths, clients }: { paths: PathSummary; clients: ClientSummary },
+  warnings: readonly string[],
+): void {
   const above = [
     'requests by path, by total time   [q] quit',
     ...warnings.slice(0, maxWarningLines),
@@ -175,10 +186,15 @@ function drawSummary(screen: Screen, summary: PathSummary, warnings: readonly st
   if (warnings.length > maxWarningLines) above.push('for further warnings, add --no-stream')
 
   const headings = { ...summaryColumns, Requests: 'REQS' }
-  const rows = [headings, ...summary.rows().map(({ fields }) => fields)]
+  const rows = [headings, ...paths.rows().map(({ fields }) => fields)]
   const cells = rows.map(({ Path, ...figures }) => [...Object.values(figures), Path])
   const table = formatTable(cells, { minWidth: 0, gap: 1 })
-  screen.render([...above, ...table.split('\n')], above.length)
+
+  // The paths give way to the clients, but keep their heading and a few rows.
+  const below = clients.format().trimEnd().split('\n')
+  const pathLines = Math.max(minPathLines, screen.rows - above.length - below.length)
+  const shown = table.trimEnd().split('\n').slice(0, pathLines)
+  screen.render([...above, ...shown, ...below], above.length)
 }
 
 const openScreen = (quit: AbortController): Screen =>

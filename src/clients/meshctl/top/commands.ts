@@ -9,7 +9,8 @@ tasks, nodes and routes; the arrow keys scroll; q quits. Piped, it is printed on
 
 CPU is in percent of one CPU. Rates are means over the last 12 seconds. Containers and outside
 servers behind the edge have rows too, and "(no route)" has what the edge answers without a route.
-The columns 2XX to 5XX of --routes count the responses of the last 5 minutes.
+The columns 2XX to 5XX of --routes count the responses of the last 5 minutes, and LEFT the clients that
+left before a response (499).
 
 Examples:
   meshctl top --sort requests

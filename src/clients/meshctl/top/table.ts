@@ -49,6 +49,7 @@ const columnsOf = {
     Status3xx: '3XX',
     Status4xx: '4XX',
     Status5xx: '5XX',
+    Left: 'LEFT',
   },
 } as const
 
@@ -137,7 +138,11 @@ function routeEntry(route: RouteStats): TopEntry {
     Name: route.Name === unroutedName ? '(no route)' : route.Name,
     Usage: null,
     Traffic: { Http: route },
-    fields: { ID: route.Name, ...Object.fromEntries(counts) },
+    fields: {
+      ID: route.Name,
+      ...Object.fromEntries(counts),
+      Left: String(route.Recent.Statuses.None),
+    },
   }
 }
 

@@ -313,9 +313,9 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
     assert.ok(out.split('\n').includes(row), `${row} in\n${out}`)
   }
 
-  const format = '{{.Name}} {{.Requests}} {{.Status2xx}} {{.Status5xx}}'
+  const format = '{{.Name}} {{.Requests}} {{.Status2xx}} {{.Status5xx}} {{.Left}}'
   const routes = await meshctl(api.socketPath, ['top', '--routes', '--format', format])
-  assert.match(routes.out, /^nas@file 1\.0 0 [1-9]\d*$/m)
+  assert.match(routes.out, /^nas@file 1\.0 0 [1-9]\d* 0$/m)
 
   // A removed service frees the histories of its router and its port. A container may return.
   const held = (): string[] => {

@@ -6,9 +6,10 @@ import type { AddressInfo } from 'node:net'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import type { Clock } from '#mesh/base/clock.ts'
+import { ClientSummary } from '#clients/meshctl/tap/client-summary.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
-import type { TapBatch } from '#model/responses/tap.ts'
+import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { emptyTapReport, type TapPoll, type TapReport } from '#wire/tap.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -142,15 +143,52 @@ test('the summary groups paths, names the slowest task, and leaves out earlier r
     earlier: [{ ...line, status: 502, notable: 'failed' }],
     lines: [
       { ...line, status: 404 },
+      { ...line, status: 499 },
       { ...line, path: '/items/1?q=' },
       { ...line, path: '/items/22', task: 'slow', answerMs: 800, status: 500 },
     ],
   }))
   const { out } = await succeeded(tap(api, '--summary'))
   assert.deepEqual(out.replaceAll(/ +/g, ' ').trim().split('\n').slice(1), [
-    'GET a.test/items/* 20 0 10 2.0ms 800ms answer 100% slow 800ms',
-    'GET a.test/ 10 10 0 2.0ms 2.0ms answer 100% fast 2.0ms',
+    'GET a.test/items/* 20 0 10 0 2.0ms 800ms answer 100% slow 800ms',
+    'GET a.test/ 20 10 0 10 2.0ms 2.0ms answer 100% fast 2.0ms',
+    '',
+    'REQUESTS SHARE LEFT NETWORK',
+    '40 100% 10 192.0.2.0/24',
   ])
+})
+
+test('the summary lists the busiest networks and user agents, and escapes their text', async () => {
+  const crawler = { ...line, status: 499, userAgent: 'Bot/1\x1b[2J\n"x"' }
+  await using api = await start(() => ({
+    lines: [
+      { ...line, client: '10.0.0.2', caller: 'app', userAgent: '' },
+      ...['1', '2', '3'].map((end) => ({ ...crawler, client: `2001:db8:7:${end}::${end}` })),
+    ],
+  }))
+  const { out } = await succeeded(tap(api, '--summary'))
+  assert.deepEqual(out.replaceAll(/ +/g, ' ').trim().split('\n').slice(3), [
+    'REQUESTS SHARE LEFT NETWORK',
+    '30 75% 30 2001:db8:7::/48',
+    '10 25% 0 (service app)',
+    '',
+    'REQUESTS SHARE LEFT USER AGENT',
+    '30 75% 30 "Bot/1\\u001b[2J\\n\\"x\\""',
+    '10 25% 0 ""',
+  ])
+  const json = await succeeded(tap(api, '--summary', '--format=json'))
+  assert.equal(JSON.parse(json.out).Left, '30')
+})
+
+test('a busy client is found after thousands of others with random names', () => {
+  const summary = new ClientSummary()
+  const add = (UserAgent: string) =>
+    summary.add({ Client: '192.0.2.7', Caller: '', UserAgent, Status: 200 } as TappedRequest)
+  for (let at = 0; at < 10_000; at++) {
+    add(`random ${at}`)
+    if (at >= 5000 && at % 10 === 0) add('busy')
+  }
+  assert.match(summary.format(), /USER AGENT\n500 +5% +0 +"busy"\n(?:.*\n){4}$/)
 })
 
 test('a tap finds a login server, a Compose project, a server and a router by their usual names', async () => {

@@ -47,7 +47,7 @@ async function open(t: TestContext, { isHttp2 = false } = {}) {
   const untilSent = () => eventually(() => assert.equal(task.requests, 1))
   const untilLeft = () =>
     eventually(() => assert.equal(proxy.upstream.downstreamCounters?.statusClasses[0], 1))
-  return { fixture, proxy, task, pass, recorded, untilSent, untilLeft }
+  return { fixture, proxy, task, pass, pollTap, recorded, untilSent, untilLeft }
 }
 
 const leftOnce = { counted: ['499:1', '499:1', '499:1'], errors: 0, logged: [499], tapped: [499] }
@@ -155,4 +155,22 @@ test('a pending request whose client leaves counts as 499, with the time that it
   await untilLeft()
   assert.deepEqual(recorded(), { ...leftOnce, counted: ['499:1', '499:1'] })
   assert.equal(proxy.accessLines[0]?.waitMs, 2000)
+})
+
+test('a tap has the user agent of a request that began before it, once requests are slow', async (t) => {
+  const { proxy, task, pass, pollTap } = await open(t)
+  const closeTap = () => proxy.manager.context.taps.poll({ tap: 'a', filter: {}, maxLines: 0 })
+  const userAgents: (string | undefined)[] = []
+  for (const count of [1, 2]) {
+    closeTap()
+    const client = proxy.client()
+    client.write(get('GET / HTTP/1.1', `User-Agent: ${'x'.repeat(300)}`))
+    await eventually(() => assert.equal(task.requests, count))
+    await pass(3000)
+    pollTap()
+    client.end()
+    await eventually(() => assert.equal(proxy.upstream.counters.statusClasses[0], count))
+    userAgents.push(...pollTap().lines.map(({ userAgent }) => userAgent))
+  }
+  assert.deepEqual(userAgents, [undefined, 'x'.repeat(256)])
 })

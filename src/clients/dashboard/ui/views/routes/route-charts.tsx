@@ -7,10 +7,11 @@ import { Chart } from '../chart.tsx'
 import { Legend, Loaded } from '../elements.tsx'
 
 const statusClasses = [
-  { key: '2xx', color: '--good' },
-  { key: '3xx', color: '--accent' },
-  { key: '4xx', color: '--warn' },
-  { key: '5xx', color: '--bad' },
+  { key: '2xx', name: '2xx', color: '--good' },
+  { key: '3xx', name: '3xx', color: '--accent' },
+  { key: '4xx', name: '4xx', color: '--warn' },
+  { key: '5xx', name: '5xx', color: '--bad' },
+  { key: 'None', name: 'left', color: '--teal' },
 ] as const
 
 /** The charts of a route's statuses, latency and errors. */
@@ -32,8 +33,8 @@ export function RouteCharts({
           stepSeconds: history.StepSeconds,
           marks: [],
         })
-        const statuses = statusClasses.map(({ key, color }) => ({
-          label: `${key}: ${formatNumber(Total.Statuses[key])}`,
+        const statuses = statusClasses.map(({ key, name: label, color }) => ({
+          label: `${label}: ${formatNumber(Total.Statuses[key])}`,
           color,
           // A class has a line only around its responses. At zero, it would cover the other lines.
           values: Statuses[key].map((rate, at, all) =>
