@@ -1,4 +1,5 @@
 // Decides which names need an ACME order, and which orders and certificates are no longer needed.
+import { isLocalhostName } from './localhost.ts'
 import { isBackingOff } from './order-machine.ts'
 import { hash32 } from '#mesh/base/hash.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
@@ -66,7 +67,7 @@ const privateName = /^(?:\*\.)?[^.]+$|\.(?:test|example|invalid|local|internal|h
 /** Returns why no certificate can be ordered for a name, or null if one can. */
 export function whyNotOrderable(name: string, acme: AcmeSettings | null): string | null {
   if (/:|\.\d+$/.test(name)) return 'certificates are not ordered for IP addresses'
-  if (/(?:^|\.)localhost$/.test(name)) return 'certificates are not ordered for localhost'
+  if (isLocalhostName(name)) return 'certificates are not ordered for localhost'
   if (name.length > 253 || !dnsName.test(name)) return 'a CA does not accept this as a DNS name'
   if (acme === null) return 'ACME is off; run meshctl edge enable --acme-email ADDRESS'
   if (directoryOf(acme) === defaultDirectory && privateName.test(name)) {

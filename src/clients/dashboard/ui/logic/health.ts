@@ -1,5 +1,6 @@
 // Sums up the state of a node, a service, a task or a certificate in a word and a colour.
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import { isLocalhostName } from '#model/certificates/localhost.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ReplicaOutlier, ServiceStats, ServingState } from '#model/stats/stats-api.ts'
 import { failingSlots } from './task-failures.ts'
@@ -197,7 +198,10 @@ export function healthOfCertificate(report: CertificateReport, nowMs: number): H
   if (text === 'expired' || text === 'failed') return { tone: 'bad', text }
   if (text === 'ordering' || text === 'renewing') return { tone: 'busy', text }
   if (text === 'unused') return { tone: 'idle', text }
-  if (text === 'none') return { tone: 'warn', text: 'no certificate' }
+  if (text === 'none') {
+    // No CA issues a certificate for such a name, so there is nothing to correct.
+    return { tone: report.Names.every(isLocalhostName) ? 'idle' : 'warn', text: 'no certificate' }
+  }
   if (text === 'not yet valid') return { tone: 'warn', text }
   const isExpiring =
     Date.parse(NotAfter) - nowMs < expiryWarningMs && !(Date.parse(RenewAt) > nowMs)

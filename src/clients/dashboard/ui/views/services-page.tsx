@@ -32,7 +32,7 @@ export function ServicesPage(): JSX.Element {
         <input
           type="search"
           aria-label="Filter services"
-          placeholder="Filter by name or image"
+          placeholder="Name or image"
           value={filter}
           onInput={({ currentTarget }) => setFilter(currentTarget.value)}
         />

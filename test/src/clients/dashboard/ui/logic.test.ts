@@ -178,6 +178,15 @@ test('a certificate expires soon in its last 14 days, unless its renewal is stil
   assert.equal(stateOn('2027-01-20', { RenewAt: '2027-01-29' }), 'valid')
 })
 
+test('a name without a certificate is a warning, unless the name is under localhost', () => {
+  const report = { ID: '', OrderedNames: [], Source: 'self-signed', Status: 'none' } as const
+  const names = ['localhost', 'blog.localhost', 'notlocalhost', 'localhost.example.com']
+  assert.deepEqual(
+    names.map((name) => healthOfCertificate({ ...report, Names: [name] }, 0).tone),
+    ['idle', 'idle', 'warn', 'warn'],
+  )
+})
+
 test('a label problem is listed once, with the routes that it affects', () => {
   const web = { ServiceID: 'web', ServiceName: 'web', Problems: ['bad hash'] }
   const rows = listLabelProblems([
