@@ -21,6 +21,8 @@ import { outputOf, succeeded } from '../support/meshctl.ts'
 
 const root = join(import.meta.dirname, '../..')
 const urls = [1, 2, 3].map((number) => `http://127.0.0.${number}:8080/`)
+/** The longest time for which the ingress lets a request wait for a task. */
+const maxWaitMs = 60_000
 
 test('npm start serves on three addresses, prints commands that work, and leaves nothing behind', async () => {
   const temporary = mkdtempSync(join(tmpdir(), 'meshd-start-'))
@@ -54,9 +56,11 @@ test('npm start serves on three addresses, prints commands that work, and leaves
     await assertServesOnEachNode()
     await assertServesSites()
 
-    const { scale, deployBroken, stopNode } = suggestionsOf(output)
+    const { restart, deployBroken, stopNode } = suggestionsOf(output)
     await Promise.all([
-      assertScales(output, scale).then(() => assertSurvivesRelease(output, deployBroken)),
+      assertSurvivesRestart(output, restart).then(() =>
+        assertSurvivesRelease(output, deployBroken),
+      ),
       assertShowsTraffic(browser).then(() => assertTapShowsDemoTraffic(output)),
       assertHostCommandsDenied(output),
       assertCanaryFails(output),
@@ -93,8 +97,8 @@ function suggestionsOf(output: string) {
   assert.ok(lines.length <= 15, output)
   const commands = lines.filter((line) => line.startsWith('    '))
   assert.equal(commands.length, 4, output)
-  const [connect = '', scale = '', deployBroken = '', stopNode = ''] = commands
-  return { connect, scale, deployBroken, stopNode }
+  const [connect = '', restart = '', deployBroken = '', stopNode = ''] = commands
+  return { connect, restart, deployBroken, stopNode }
 }
 
 /** Runs a command as in the user's other terminal, after the printed `export`. */
@@ -106,32 +110,41 @@ function inTerminal(output: string, command: string): Promise<ProgramOutput> {
 const meshctl = (output: string, line: string): Promise<string> =>
   outputOf(inTerminal(output, `bin/meshctl ${line}`))
 
-async function assertScales(output: string, command: string): Promise<void> {
-  assert.match(await outputOf(inTerminal(output, command)), /converged[^]*^task: /m)
-  const tasks = new Set<string | undefined>()
-  await waitFor('five tasks respond', async () => {
-    for (const url of urls) tasks.add((await get(url)).fields['task'])
-    return tasks.size === 5
-  })
+/** Runs a printed command, and checks that every request gets 200 meanwhile. */
+async function whileServing(output: string, command: string): Promise<ProgramOutput> {
+  const run = succeeded(inTerminal(output, command))
+  do {
+    for (const url of urls) assert.equal((await get(url, maxWaitMs)).status, 200)
+  } while (!(await Promise.race([run, sleep(100)])))
+  return run
+}
+
+async function assertSurvivesRestart(output: string, command: string): Promise<void> {
+  const { stdout, stderr } = await whileServing(output, command)
+  assert.match(stdout, /^demo: \d+ requests? waited for a task[^]*^task: /m)
+  assert.doesNotMatch(stderr, /warning/)
+  assert.match(await meshctl(output, 'service logs demo'), / 127\.0\.0\.1:\d+ GET \/ 200$/m)
 }
 
 async function assertSurvivesRelease(output: string, command: string): Promise<void> {
-  const deploy = succeeded(inTerminal(output, command))
-  do {
-    for (const url of urls) assert.equal((await get(url)).status, 200)
-  } while (!(await Promise.race([deploy, sleep(100)])))
-
-  const { stdout, stderr } = await deploy
+  const { stdout, stderr } = await whileServing(output, command)
   assert.match(stderr, /rolled back/)
   assert.match(stdout, /^task: /m)
 }
 
 async function assertSurvivesStop(output: string, command: string): Promise<void> {
-  assert.match(await outputOf(inTerminal(output, command)), /^task: /m)
+  assert.match(await outputOf(inTerminal(output, command)), /converged[^]*^task: /m)
   await waitFor('node3 has stopped', () => isConnectionRefused('http://127.0.0.3:8080/'), 60_000)
-  for (const url of urls.slice(0, 2)) {
-    assert.equal((await get(url)).status, 200)
-  }
+
+  const nodes = new Set<string | undefined>()
+  await waitFor('the tasks of both other nodes respond', async () => {
+    for (const url of urls.slice(0, 2)) {
+      const { status, fields } = await get(url)
+      assert.equal(status, 200)
+      nodes.add(fields['node'])
+    }
+    return nodes.size === 2
+  })
 }
 
 /** Repeats `act` until the cluster has made a decision about a service. */
@@ -184,28 +197,27 @@ async function openDashboard(output: string): Promise<DashboardSession> {
 async function assertShowsTraffic(browser: DashboardSession): Promise<void> {
   // The start sends each site too few requests for this rate.
   await waitFor(
-    'both sites have traffic',
+    'the demo and both sites have requests',
     async () => {
       const stats = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
-      const sites = stats.Services.filter(({ Name }) => ['blog_web', 'shop_web'].includes(Name))
+      const names = ['demo', 'blog_web', 'shop_web']
+      const sites = stats.Services.filter(({ Name }) => names.includes(Name))
       const rates = sites.map(({ Traffic }) => Traffic?.Http?.RequestsPerSecond ?? 0)
-      return rates.filter((rate) => rate > 0.4).length === 2
+      return rates.filter((rate) => rate > 0.4).length === names.length
     },
     120_000,
   )
 }
 
 async function assertServesOnEachNode(): Promise<void> {
-  const nodes = new Set<string>()
-  const tasks = new Set<string>()
-  for (const url of [...urls, ...urls, ...urls, ...urls]) {
+  const tasks = new Set<string | undefined>()
+  for (const url of urls) {
     const { status, fields } = await get(url)
     assert.equal(status, 200)
     assert.match(fields['client'] ?? '', /^127\.\d+\.\d+\.\d+:\d+$/)
-    nodes.add(fields['node'] ?? '')
-    tasks.add(fields['task'] ?? '')
+    tasks.add(fields['task'])
   }
-  assert.ok(nodes.size >= 2 && tasks.size >= 2, `responses came from ${[...nodes].join(', ')} only`)
+  assert.equal(tasks.size, 1)
 }
 
 const siteOf = (name: string): URL => new URL(`https://${name}.localhost:8443`)

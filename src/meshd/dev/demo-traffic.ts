@@ -1,13 +1,13 @@
 // A few requests a second to the demo services, so that the dashboard and `tap` have traffic to show.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fetchTaskName } from './demo-service.ts'
+import { requestDemo } from './demo-service.ts'
 import { demoHosts, demoLogin, requestSite, type DemoRequest } from './demo-sites.ts'
 
 /** A client that sends one request at a time. `count` is the number of its earlier requests. */
 interface Visitor {
   readonly meanPauseMs: number
-  send(address: string, count: number): Promise<unknown>
+  send(address: string, count: number, signal: AbortSignal): Promise<unknown>
 }
 
 /** Returns a visitor that requests these pages of `host` in turn. */
@@ -23,7 +23,7 @@ function visitorOf(
 }
 
 const visitors: readonly Visitor[] = [
-  { meanPauseMs: 300, send: fetchTaskName },
+  { meanPauseMs: 300, send: (address, _count, signal) => requestDemo(address, signal) },
   visitorOf(demoHosts.blog, 600, [{ path: '/' }, { path: '/feed' }]),
   visitorOf(demoHosts.shop, 900, [{ path: '/' }, { path: '/cart' }]),
   visitorOf(demoHosts.shop, 5000, [{ path: '/slow' }]),
@@ -41,7 +41,7 @@ export async function sendDemoTraffic(
 ): Promise<void> {
   const loops = visitors.map(async (visitor, at) => {
     for (let count = 0; !signal.aborted; count++) {
-      await visitor.send(addresses[count % addresses.length] ?? '', count)
+      await visitor.send(addresses[count % addresses.length] ?? '', count, signal)
       const wave = 1 + 0.5 * Math.sin(performance.now() / 30_000 + 2 * at)
       await sleep(visitor.meanPauseMs * wave, undefined, { signal }).catch(() => {})
     }

@@ -10,7 +10,7 @@ import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import { countOf } from '#model/formats/words.ts'
 import { waitForSignal } from '#platform/runtime/shutdown.ts'
 import { meshctlCommand } from '#platform/runtime/paths.ts'
-import { fetchTaskName, createDemo, demoPort } from './demo-service.ts'
+import { createDemo, demoPort, requestDemo } from './demo-service.ts'
 import { createDemoSites, demoEdgePorts, demoHosts, isSiteUp } from './demo-sites.ts'
 import { sendDemoTraffic } from './demo-traffic.ts'
 import { DevNode, type DevFlags } from './dev-node.ts'
@@ -133,27 +133,16 @@ async function startCluster(
 
   // A busy machine may still be electing a leader.
   await retryWhile(isTransient, maxCreateAttempts, async () => {
-    await createDemo(client, count)
+    await createDemo(client)
     await createDemoSites(client)
   })
   print('starting the demo services ...')
-  await Promise.all(nodes.map((node) => waitForAllTasks(node, count)))
+  for (const node of nodes) {
+    await waitUntil(node, `${node.address}:${demoPort} to respond`, () => requestDemo(node.address))
+  }
   for (const host of Object.values(demoHosts)) {
     await waitUntil(first, `${host} to respond`, () => isSiteUp(first.address, host))
   }
-}
-
-/**
- * Waits until every task has responded through `node`, so that the first requests show load
- * balancing.
- */
-function waitForAllTasks(node: DevNode, tasks: number): Promise<void> {
-  const seenTasks = new Set<string>()
-  return waitUntil(node, `all tasks to respond at ${node.address}:${demoPort}`, async () => {
-    const task = await fetchTaskName(node.address)
-    if (task !== null) seenTasks.add(task)
-    return seenTasks.size >= tasks
-  })
 }
 
 const clientOf = (...nodes: DevNode[]): MeshClient =>
@@ -210,22 +199,23 @@ function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string):
   // With fewer than three nodes, the cluster would lose its quorum with a node.
   const [first, , third] = nodes as [DevNode, ...DevNode[]]
   const site = `http://${first.address}:${demoPort}`
+  const service = `${meshctlCommand} service`
   const stopNode = third && [
-    `3. Stop ${third.name}. The site stays up, and the dashboard shows its tasks move within a minute:`,
-    `    kill ${third.pid}; sleep 5; curl ${site}`,
+    `3. Scale the site and stop ${third.name}. The site stays up, and the dashboard shows its tasks move:`,
+    `    ${service} scale demo=5; kill ${third.pid}; sleep 5; curl ${site}`,
   ]
 
   return [
     '',
-    `A site runs on ${countOf(nodes.length, 'node')}: ${site}`,
+    `A site with one task answers on ${countOf(nodes.length, 'node')}: ${site}`,
     `The dashboard, with some demo traffic: ${dashboardAddress}&page=map`,
     '',
     'Try this in another terminal:',
     `    export MESH_HOST=unix://${first.socketPath}`,
-    '1. Scale the site. Each response has the ids of its task and its node:',
-    `    ${meshctlCommand} service scale demo=${nodes.length + 2}; curl ${site}`,
+    '1. Restart its only task. Visitors wait for the new task, and no request fails:',
+    `    ${service} restart demo; curl ${site}`,
     '2. Deploy a broken release. It is rolled back, and the site stays up all the time:',
-    `    ${meshctlCommand} service update --env-add WHOAMI_STATUS=500 demo; curl ${site}`,
+    `    ${service} update --update-order start-first --env-add WHOAMI_STATUS=500 demo; curl ${site}`,
     ...(stopNode ?? []),
   ].join('\n')
 }

@@ -15,7 +15,7 @@ export function unsupportedReason(request: ContainerRequest): string | null {
 
 /**
  * Restricts a request for a node that denies host commands. The environment is dropped, except for
- * the one setting of the built-in image, because NODE_OPTIONS or LD_PRELOAD would run other code.
+ * the settings of the built-in image, because NODE_OPTIONS or LD_PRELOAD would run other code.
  *
  * @throws MeshError `engine/refused` if the task is more than the built-in image.
  */
@@ -25,7 +25,7 @@ export function restrictToBuiltin(request: ContainerRequest): ContainerRequest {
     argv: [...request.command, ...request.args],
     healthTest: request.settings.Healthcheck?.Test ?? [],
   })
-  const env = request.env.filter((entry) => /^WHOAMI_STATUS=[2-5]\d\d$/.test(entry))
+  const env = request.env.filter((entry) => /^WHOAMI_(?:STATUS=[2-5]\d\d|LOG=true)$/.test(entry))
   if (denied === null) return { ...request, env }
   throw engineFault('engine/refused', `this node runs only the built-in image, not ${denied}`)
 }

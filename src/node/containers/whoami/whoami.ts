@@ -1,8 +1,8 @@
 /**
  * The program of the built-in image `meshd/whoami`: an HTTP server that responds with its task, the
  * client's address and the request headers, one `name: value` per line. The path `/slow` answers
- * after 1.2 s. The program is copied into the image, so it imports only Node's modules and
- * `proxy-protocol.ts`.
+ * after 1.2 s. With `WHOAMI_LOG=true`, it prints a line for each request. The program is copied into
+ * the image, so it imports only Node's modules and `proxy-protocol.ts`.
  */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTcpServer, type Server, type Socket } from 'node:net'
@@ -16,6 +16,8 @@ export interface WhoamiOptions {
   /** The status of all responses. Default: 200. */
   readonly status?: number
   readonly identity: Readonly<Record<'task' | 'slot' | 'node', string>>
+  /** Gets a line for each response, such as `192.0.2.1:51234 GET /cart 200`. */
+  readonly log?: ((line: string) => void) | undefined
 }
 
 /** A running whoami server. */
@@ -33,13 +35,17 @@ const proxyHeaderTimeoutMs = 5_000
 const keepAliveTimeoutMs = 75_000
 
 /** Starts listening. The server emits `close` after `end`, once the last connection has closed. */
-export function serveWhoami({ port, host, identity, status = 200 }: WhoamiOptions): Whoami {
+export function serveWhoami({ port, host, identity, status = 200, log }: WhoamiOptions): Whoami {
   const clients = new WeakMap<Socket, string>()
   let isClosing = false
   const http = createServer((request, response) => {
     if (isClosing) response.setHeader('Connection', 'close')
     const client = clients.get(request.socket) ?? ''
-    const answer = (): void => respond(request, response, { ...identity, client }, status)
+    const answer = (): void => {
+      // The query is left out, because it may hold a secret.
+      log?.(`${client} ${request.method} ${request.url?.split('?')[0]} ${status}`)
+      respond(request, response, { ...identity, client }, status)
+    }
     const isSlow = slowPath.test(request.url ?? '')
     request.resume()
     request.once('end', isSlow ? () => setTimeout(answer, slowDelayMs) : answer)
@@ -106,11 +112,14 @@ function readProxyHeader(socket: Socket, onClient: (client: string) => void): vo
   socket.once('close', () => clearTimeout(timer))
 }
 
+const printLine = (line: string): void => void process.stdout.write(`${line}\n`)
+
 function main(environment: NodeJS.ProcessEnv): void {
   const whoami = serveWhoami({
     port: Number(environment['PORT'] ?? 80),
     host: environment['HOST'] ?? null,
     status: Number(environment['WHOAMI_STATUS'] ?? 200),
+    log: environment['WHOAMI_LOG'] === 'true' ? printLine : undefined,
     identity: {
       task: environment['MESH_TASK'] ?? '',
       slot: environment['MESH_SLOT'] ?? '',

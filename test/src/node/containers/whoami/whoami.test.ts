@@ -4,11 +4,15 @@ import { connect, type AddressInfo, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { serveWhoami, type Whoami } from '#node/containers/whoami/whoami.ts'
 
-async function start(t: TestContext): Promise<{ whoami: Whoami; port: number }> {
+async function start(
+  t: TestContext,
+  log?: (line: string) => void,
+): Promise<{ whoami: Whoami; port: number }> {
   const whoami = serveWhoami({
     port: 0,
     host: '127.0.0.1',
     identity: { task: 't1', slot: '2', node: 'n1' },
+    log,
   })
   await once(whoami.server, 'listening')
   t.after(() => whoami.end())
@@ -105,4 +109,12 @@ test('sends Connection: close after end(), and closes with its last connection',
   whoami.end()
   assert.match(await roundTrip(socket, get), /connection: close/i)
   await closed
+})
+
+test('logs each request without its query', async (t) => {
+  const lines: string[] = []
+  const { port } = await start(t, (line) => lines.push(line))
+  const socket = await dial(t, port)
+  await roundTrip(socket, get.replace('/path', '/path?token=secret'))
+  assert.deepEqual(lines, [`127.0.0.1:${socket.localPort} GET /path 200`])
 })
