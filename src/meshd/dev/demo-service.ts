@@ -18,9 +18,12 @@ const requestTimeoutMs = 30_000
 export async function createWhoami(
   client: MeshClient,
   spec: Omit<ServiceSpec, 'TaskTemplate'>,
+  env: readonly string[] = [],
 ): Promise<void> {
   if ((await client.services({ name: [spec.Name] })).length > 0) return
-  const TaskTemplate = { ContainerSpec: { Image: 'meshd/whoami', Env: ['WHOAMI_LOG=true'] } }
+  const TaskTemplate = {
+    ContainerSpec: { Image: 'meshd/whoami', Env: ['WHOAMI_LOG=true', ...env] },
+  }
   await client.call('POST /services/create', { body: { ...spec, TaskTemplate } })
 }
 
@@ -29,7 +32,7 @@ export async function createWhoami(
  * client's address through the PROXY protocol.
  */
 export async function createDemo(client: MeshClient): Promise<void> {
-  await createWhoami(client, {
+  const spec: Omit<ServiceSpec, 'TaskTemplate'> = {
     Name: 'demo',
     Labels: {
       // The dashboard and `tap` show requests only for a port that speaks HTTP.
@@ -44,7 +47,10 @@ export async function createDemo(client: MeshClient): Promise<void> {
     UpdateConfig: { Parallelism: 1, Order: 'stop-first', FailureAction: 'rollback' },
     RollbackConfig: { Parallelism: 1, Order: 'start-first' },
     EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: demoPort }] },
-  })
+  }
+
+  // Without the delay, a restart is often over before the next visitor comes.
+  await createWhoami(client, spec, ['WHOAMI_START_MS=2000'])
 }
 
 /** Requests the demo's port at `address`, and returns whether it has responded with 200. */

@@ -4,6 +4,8 @@ import { whoamiFiles } from '#platform/runtime/paths.ts'
 import { identityEnv, type ContainerRequest } from '../container-engine.ts'
 import { engineFault } from '../engine-fault.ts'
 
+const whoamiSetting = /^WHOAMI_(?:STATUS=[2-5]\d\d|LOG=true|START_MS=\d{1,5})$/
+
 /** Returns why a task cannot run as a host process, or null if it can. */
 export function unsupportedReason(request: ContainerRequest): string | null {
   if (request.command.length + request.args.length === 0 && !isWhoami(request.image)) {
@@ -25,7 +27,7 @@ export function restrictToBuiltin(request: ContainerRequest): ContainerRequest {
     argv: [...request.command, ...request.args],
     healthTest: request.settings.Healthcheck?.Test ?? [],
   })
-  const env = request.env.filter((entry) => /^WHOAMI_(?:STATUS=[2-5]\d\d|LOG=true)$/.test(entry))
+  const env = request.env.filter((entry) => whoamiSetting.test(entry))
   if (denied === null) return { ...request, env }
   throw engineFault('engine/refused', `this node runs only the built-in image, not ${denied}`)
 }

@@ -1,8 +1,9 @@
 /**
  * The program of the built-in image `meshd/whoami`: an HTTP server that responds with its task, the
  * client's address and the request headers, one `name: value` per line. The path `/slow` answers
- * after 1.2 s. With `WHOAMI_LOG=true`, it prints a line for each request. The program is copied into
- * the image, so it imports only Node's modules and `proxy-protocol.ts`.
+ * after 1.2 s. With `WHOAMI_LOG=true`, it prints a line for each request. `WHOAMI_START_MS` delays
+ * its start. The program is copied into the image, so it imports only Node's modules and
+ * `proxy-protocol.ts`.
  */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTcpServer, type Server, type Socket } from 'node:net'
@@ -134,4 +135,4 @@ function main(environment: NodeJS.ProcessEnv): void {
   process.once('SIGINT', () => whoami.end())
 }
 
-if (import.meta.main) main(process.env)
+if (import.meta.main) setTimeout(main, Number(process.env['WHOAMI_START_MS'] ?? 0), process.env)
