@@ -95,6 +95,7 @@ import {
   reportRouteHistory,
   reportStats,
 } from './stats/stats.ts'
+import { getNodeUsage, getServiceUsage, reportUsage } from './stats/usage.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
@@ -212,12 +213,15 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   ],
   'GET /mesh/stats': ['reader', 'no-audit', getClusterStats],
   'GET /mesh/stats/nodes/{}': ['reader', 'no-audit', listNodeLinks],
+  'GET /mesh/stats/nodes/{}/usage': ['reader', 'no-audit', getNodeUsage],
   'GET /mesh/stats/links/self': ['admin', 'no-audit', reportLinks],
   'GET /mesh/stats/route': ['reader', 'no-audit', getRouteHistory],
   'GET /mesh/stats/self': ['admin', 'no-audit', reportStats],
   'GET /mesh/stats/self/route': ['admin', 'no-audit', reportRouteHistory],
   'GET /mesh/stats/self/{}': ['admin', 'no-audit', reportHistory],
   'GET /mesh/stats/services/{}': [readerOr('admin'), 'no-audit', getServiceHistory],
+  'GET /mesh/stats/services/{}/usage': [readerOr('admin'), 'no-audit', getServiceUsage],
+  'GET /mesh/stats/usage/self': ['admin', 'no-audit', reportUsage],
   'GET /mesh/traffic/self': ['admin', 'no-audit', reportTraffic],
   'POST /mesh/traffic/wake/{}': ['admin', 'audit', wakeService],
   'GET /mesh/doctor': ['reader', 'no-audit', doctorHandlers.report],

@@ -416,6 +416,7 @@ async function startTasks(context: AfterDataPlane) {
     tables,
     dockerd,
     traffic: context.usage.traffic,
+    recorder: context.usage.recorder,
     onSleeperLost: (serviceId) => waker.wake(serviceId, 'container-lost'),
   })
   scope.defer(() =>

@@ -43,12 +43,14 @@ import { Placeholders } from '#node/edge-aliases/placeholders.ts'
 import type { NetworkTable } from '#wire/tables/network-table.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { diskMeasures, VolumeSizes } from '#node/volumes/volume-sizes.ts'
+import { watchEventLoopDelay } from '#platform/runtime/event-loop-delay.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { feedAgent, feedCertificate } from '#node/state/agent-feed.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { TableFeed } from '#node/state/table-feed.ts'
 import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import type { UsageRecorder } from '#node/usage/usage-recorder.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
 
 const handOverPeriodMs = 3000
@@ -67,6 +69,7 @@ export interface StartAgentOptions {
   readonly ingressUser: IngressUser | null
   readonly tables: TableFeed
   readonly traffic: TrafficRecorder
+  readonly recorder: UsageRecorder
   readonly images: RunningImages
   readonly docker: DockerClient
   readonly dockerd: DockerdSettingsReader
@@ -199,6 +202,11 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
   const stopVerdicts = options.traffic.watchFailures((verdicts) =>
     agent.status.setBackendVerdicts(verdicts),
   )
+  const loopDelay = watchEventLoopDelay(clock)
+  const stopRecording = options.recorder.start(
+    () => loopDelay.sample(),
+    (overloads) => agent.status.setOverloads(overloads),
+  )
 
   const aliases = engine.networks && startAliases(options, engine.networks, agent, isOwnPid)
 
@@ -247,6 +255,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       diskKeeper[Symbol.dispose]()
       hostMonitor[Symbol.dispose]()
       stopVerdicts()
+      stopRecording()
+      loopDelay[Symbol.dispose]()
       aliases?.stop()
       stopWatching()
       stopHandOvers()

@@ -307,6 +307,46 @@ export interface NodeRecord extends BackendVerdicts, IngressStatus, NetworkStatu
    * newer. Absent until the node has looked.
    */
   readonly hostFaults?: readonly string[]
+  /** The latest stall and the latest shortage of memory in the last day. Absent if there was none. */
+  readonly overloads?: readonly Overload[] | undefined
+}
+
+/** How long a node reports an overload. */
+export const overloadRetentionMs: number = 24 * 3_600_000
+
+/** A time in which a node's daemon has stalled, or its machine was short of memory. */
+export interface Overload {
+  readonly kind: 'memory' | 'stall'
+  /** When it began and ended, by the node's wall clock. */
+  readonly fromMs: number
+  readonly toMs: number
+  /** How long the daemon did not run in a stall. */
+  readonly stalledMs: number
+  /** The machine's memory in bytes, or its CPUs for a stall. */
+  readonly capacity: number
+  /** The three largest users of that capacity, the largest first. */
+  readonly users: readonly OverloadUser[]
+  /** The number of overloads of this kind in the last day, including this one. */
+  readonly count: number
+}
+
+/**
+ * What can use a machine's CPU and memory: the tasks of a service, a container that is no task, all
+ * builds, and the rest.
+ */
+export const userKinds = ['service', 'container', 'builds', 'rest'] as const
+
+/** One of the largest users of CPU or memory in an overload. */
+export interface OverloadUser {
+  readonly kind: (typeof userKinds)[number]
+  /** The name of the service or the container. Empty for the other kinds. */
+  readonly name: string
+  /** The slot of the service's only task on the node. */
+  readonly slot?: number
+  /** Its part of `Overload.capacity`. */
+  readonly amount: number
+  /** Whether all tasks of the service have a limit of that resource. Absent for the other kinds. */
+  readonly hasLimit?: boolean
 }
 
 /**

@@ -39,6 +39,8 @@ import {
   type TransferRecord,
   type VolumeRecord,
   taskErrorCodes,
+  userKinds,
+  type Overload,
 } from '#model/observed.ts'
 import { parsePortList } from '#model/formats/port-list.ts'
 import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
@@ -292,6 +294,34 @@ const aliasRecord: z.ZodType<AliasRecord> = z.object({
   detail: line.exactOptional(),
 })
 
+/** Validates the kind of a user of CPU and memory. */
+export const userKindSchema = z.enum(userKinds)
+/** Validates the name of such a user. It is one word, because it becomes part of an alert. */
+export const userNameSchema = z
+  .string()
+  .regex(/^[\w.-]{0,128}$/)
+  .catch('NAME')
+
+const amount = z.number().nonnegative()
+
+const overloadUser = z.object({
+  kind: userKindSchema,
+  name: userNameSchema,
+  slot: count.exactOptional(),
+  amount,
+  hasLimit: z.boolean().exactOptional(),
+})
+
+const overload: z.ZodType<Overload> = z.object({
+  kind: z.enum(['memory', 'stall']),
+  fromMs: timeMs,
+  toMs: timeMs,
+  stalledMs: count,
+  capacity: amount,
+  users: z.array(overloadUser).max(3),
+  count,
+})
+
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
@@ -316,6 +346,8 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
     .array(z.object({ id: text, atMs: timeMs }))
     .max(maxFailingBackends)
     .exactOptional(),
+  // A strange report of the past must not make the node's whole status invalid.
+  overloads: z.array(overload).max(2).optional().catch(undefined),
   networkError: line.exactOptional(),
   guardError: line.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),

@@ -22,7 +22,10 @@ export async function expectFindings(
     const { code, stdout, stderr } = await daemon.meshctl('doctor', '--format', 'json')
     assert.notEqual(stdout, '', stderr)
     const report = JSON.parse(stdout) as DoctorReport
-    const findings = report.Findings.filter(({ Check }) => !ignored.includes(Check))
+    const findings = report.Findings.filter(
+      // A stall is reported for a day, and a busy test machine or an earlier test may cause one.
+      ({ Check, Problem }) => !ignored.includes(Check) && !/^node \S+ stalled for /.test(Problem),
+    )
     const lines = findings.map((it) => `${it.Check} ${it.Severity}: ${it.Problem}`)
     assert.equal(lines.length, expected.length, lines.join('\n') || 'no findings')
     for (const [at, pattern] of expected.entries()) assert.match(lines[at] ?? '', pattern)

@@ -190,6 +190,7 @@ export type NodeRequestKind =
   | '/mesh/stats/links/self'
   | '/mesh/stats/self'
   | '/mesh/stats/self/'
+  | '/mesh/stats/usage/self'
   | '/mesh/streams/'
   | '/mesh/tap/self'
   | '/mesh/traffic/self'

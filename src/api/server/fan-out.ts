@@ -60,7 +60,11 @@ interface RemoteQuery<Report> {
  * A query for all nodes: the request to the other nodes, and `local`, which gives this node's own
  * report.
  */
-type NodeQuery<Report> = RemoteQuery<Report> & { readonly local: () => Report | Promise<Report> }
+type NodeQuery<Report> = RemoteQuery<Report> & {
+  readonly local: () => Report | Promise<Report>
+  /** The id of a node, if no other node is to be asked. */
+  readonly only?: string
+}
 
 /**
  * A node's report, or why there is none. The times are this node's wall clock. An `error` completes
@@ -98,7 +102,7 @@ export class FanOut {
    * its result, so none can cancel it. It waits for a silent node only once.
    */
   queryShared<Report, Result>(
-    query: Omit<NodeQuery<Report>, 'signal'>,
+    query: Omit<NodeQuery<Report>, 'signal' | 'only'>,
     merge: (reports: NodeReports<Report>) => Result,
   ): Promise<Result> {
     const { clock } = this.#deps
@@ -152,13 +156,14 @@ export class FanOut {
   }
 
   #round<Report>(
-    { local }: NodeQuery<Report>,
+    { local, only }: NodeQuery<Report>,
     remote: (id: NodeId) => Promise<QueryOutcome<Report>>,
   ): Promise<[NodeView, QueryOutcome<Report>][]> {
     const { node: mesh, view, clock } = this.#deps
     const sentAtMs = clock.nowMs()
+    const nodes = nodesOf(view().catalog).filter(({ id }) => only === undefined || id === only)
     return Promise.all(
-      nodesOf(view().catalog).map(async (node) =>
+      nodes.map(async (node) =>
         node.id === mesh.self
           ? [node, { value: await local(), sentAtMs, receivedAtMs: clock.nowMs() }]
           : [node, await remote(node.id)],

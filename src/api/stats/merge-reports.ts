@@ -8,15 +8,7 @@ import { visibleSlot } from '#model/jobs/job.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
-import {
-  addLoad,
-  loadField,
-  ratesOf,
-  rounded,
-  sumLoads,
-  sumTrends,
-  type Load,
-} from '#model/stats/load.ts'
+import { addLoad, loadField, ratesOf, sumLoads, sumTrends, type Load } from '#model/stats/load.ts'
 import { findOutliers } from '#model/stats/outliers.ts'
 import { describeBackend, httpRoutersOf } from '#model/stats/route-owners.ts'
 import type {
@@ -29,8 +21,8 @@ import type {
   ServiceStats,
   TaskStats,
   TrafficRates,
-  UsageStats,
 } from '#model/stats/stats-api.ts'
+import { sumUsage } from '#model/stats/usage-history.ts'
 import { tasksOfService, type TaskView } from '#model/task.ts'
 import { serverId } from '#node/routing/derive-edge.ts'
 import { stepMs } from '#node/usage/load-windows.ts'
@@ -83,11 +75,11 @@ export function mergeStats(
   })
 
   const services = servicesOf(view.catalog).map(({ id, name }) => {
-    const tasks = tasksOfService(view.catalog, id)
-      .filter(
-        (task) => isTaskRunning(task, view) && task.node !== null && isNodeUp(task.node, view),
-      )
-      .map((task) => toTaskStats(task, name))
+    const running = tasksOfService(view.catalog, id).filter((task) => isTaskRunning(task, view))
+    const isSeen = ({ node }: TaskView): boolean => node !== null && isNodeUp(node, view)
+    const tasks = running.filter(isSeen).map((task) => toTaskStats(task, name))
+    // The tasks of a node that only stalls go on running.
+    const unknown = running.filter((task) => !isSeen(task) && task.isRunnable)
     const unit = kinds.get(id) === 'http' ? 'Requests' : 'Bytes'
     const replicas = tasks.map(({ Name, TaskID }) => ({ Name, task: TaskID }))
     const Outliers = outliersAmong(replicas, recentLoads)
@@ -95,6 +87,7 @@ export function mergeStats(
       ServiceID: id,
       Name: name,
       RunningTasks: tasks.length,
+      ...(unknown.length > 0 && { UnknownTasks: unknown.length }),
       Traffic: trafficOf(serviceLoads.get(id), kinds.get(id), hasAllServices),
       ...sumConnections(tasks.map((task) => task.OverlayConnections)),
       Trend: sumTrends(trends.get(id)?.map((trend) => trend[unit]) ?? []),
@@ -102,13 +95,16 @@ export function mergeStats(
       ...(Outliers.length > 0 && { Outliers }),
       Usage: sumUsage(tasks.flatMap(({ Usage }) => Usage ?? [])),
     }
-    return { service, tasks }
+    return { service, tasks: [...tasks, ...unknown.map((task) => toTaskStats(task, name))] }
   })
 
   const Services = services.map(({ service }) => service)
   return {
     Services,
     Tasks: services.flatMap(({ tasks }) => tasks),
+    Others: [...reports].flatMap(([NodeID, { OtherUsage = [] }]) =>
+      OtherUsage.map((other) => ({ ...other, NodeID })),
+    ),
     Nodes: nodesOf(view.catalog).map(({ id, name }): NodeStats => {
       const { Usage = null, Capacity = null } = reports.get(id)?.Machine ?? {}
       return { NodeID: id, Name: name, Usage, Capacity }
@@ -256,15 +252,6 @@ function sumConnections(
 ): Pick<TaskStats, 'OverlayConnections'> {
   const known = counts.flatMap((count) => count ?? [])
   return known.length === 0 ? {} : { OverlayConnections: known.reduce((sum, each) => sum + each) }
-}
-
-function sumUsage(usages: readonly UsageStats[]): UsageStats | null {
-  if (usages.length === 0) return null
-  const cpus = usages.flatMap(({ Cpus }) => Cpus ?? [])
-  return {
-    Cpus: cpus.length === 0 ? null : rounded(cpus.reduce((sum, each) => sum + each)),
-    MemoryBytes: usages.reduce((sum, { MemoryBytes }) => sum + MemoryBytes, 0),
-  }
 }
 
 function trafficKinds(table: RouteTable | null, view: ClusterView): Map<string, TrafficKind> {

@@ -3,8 +3,9 @@
 import * as z from 'zod'
 import { rounded, type Load } from '#model/stats/load.ts'
 import type { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
-import type { NodeUsage } from '#node/usage/usage-sampler.ts'
+import type { NodeUsage } from '#node/usage/usage-sample.ts'
 import { figureSchema as amount } from '#wire/ingress-counts.ts'
+import { userKindSchema, userNameSchema } from '#wire/records.ts'
 
 const amounts = z.array(amount).max(64).readonly()
 const usage = z.object({ Cpus: amount.nullable(), MemoryBytes: amount })
@@ -31,6 +32,11 @@ export const statsReportSchema = z.object({
   Ports: summaries,
   Outcomes: byId(outcomes),
   TaskUsage: byId(usage),
+  /** `NodeUsage.others`. Absent from a node of 1.1. */
+  OtherUsage: z
+    .array(z.object({ Kind: userKindSchema, Name: userNameSchema, Usage: usage }))
+    .readonly()
+    .optional(),
   /** `TaskStats.OverlayConnections`, by task id. */
   OverlayConnections: byId(amount),
   Machine: z
@@ -63,6 +69,7 @@ export function toStatsReport(
     Overflow: { Services: overflow.services, Tasks: overflow.tasks },
     ...traffic.summaries(),
     TaskUsage: [...usage.tasks],
+    OtherUsage: usage.others,
     OverlayConnections,
     Machine: usage.machine,
   }

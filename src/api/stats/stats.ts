@@ -19,7 +19,7 @@ export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, re
   const reference = request.query.get('service')
   const serviceIds = reference === null ? null : findServiceIds(context.localView(), reference)
   const hasTasks = serviceIds !== null || queryFlag(request.query, 'tasks')
-  const stats = await context.fanOut.queryShared(
+  const { Others = [], ...stats } = await context.fanOut.queryShared(
     { path: '/mesh/stats/self', schema: statsReportSchema, local: () => localReport(context) },
     (reports) => mergeStats(reports, context.localView(), context.deps.routeTable()),
   )
@@ -29,6 +29,7 @@ export const getClusterStats: ApiHandler<'GET /mesh/stats'> = async (context, re
     ...(serviceIds === null ? stats : { Nodes: stats.Nodes, Missing: stats.Missing }),
     Services: stats.Services.filter(isSelected),
     Tasks: hasTasks ? stats.Tasks.filter(isSelected) : [],
+    ...(hasTasks && serviceIds === null && { Others }),
   }
 
   const since = request.query.get('since')

@@ -14,6 +14,7 @@ import {
 import type { Condition, HealthFacts, ManagerFacts, Verdict } from './condition.ts'
 import { failingControllers, faultyHost, nodeDown, unusableDisk } from './node-rules.ts'
 import { deadReceivers } from './notify-rules.ts'
+import { repeatedOverloads } from './overload/overload-rules.ts'
 import { lostQuorum } from './raft-rules.ts'
 import { danglingReferences } from './reference-rules.ts'
 import { closedEdge, unreadyContainers } from './route-rules.ts'
@@ -41,6 +42,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
     ...workerCertificate(facts, node),
     ...faultyHost(view, node),
     ...closedPorts(view, node),
+    ...repeatedOverloads(facts, node),
   ])
   yield danglingReferences(view.catalog)
   yield closedEdge(view)

@@ -22,7 +22,7 @@ import { rootlessEngine, type Finding } from '#model/diagnosis/report.ts'
 import { listOf } from '#model/formats/words.ts'
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
 import { readHostError } from '#model/node-errors.ts'
-import type { NodeView } from '#model/node.ts'
+import { nodesOf, type NodeView } from '#model/node.ts'
 import { hostFaults } from '#model/observed.ts'
 import type { ClusterView, HostFault } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
@@ -36,6 +36,7 @@ import {
 } from './check.ts'
 import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
 import type { Condition, ManagerFacts, Verdict } from './condition.ts'
+import { overloadFindings } from './overload/overload-rules.ts'
 import { replacedFiles } from './process-rules.ts'
 import { describeLostHome } from '../homes/lost-home.ts'
 import { engineFaultOf } from '../orchestrator/node-health.ts'
@@ -73,8 +74,8 @@ function handoverFindings(view: ClusterView, id: string): Finding[] {
 export const nodesCheck: DoctorCheck = {
   name: 'nodes',
   needsNodes: true,
-  findings: (examination, { nodeProblems }) =>
-    mergeProblems([
+  findings: (examination, { nodeProblems }) => [
+    ...mergeProblems([
       ...nodeProblems,
       ...examination.nodes.flatMap(nameProblems),
       ...ofEachNode(examination, ({ id }) => handoverFindings(examination.view, id)),
@@ -83,6 +84,8 @@ export const nodesCheck: DoctorCheck = {
         ({ observation }) => observation.failing?.map(failingController) ?? [],
       ),
     ]),
+    ...nodesOf(examination.view.catalog).flatMap((node) => overloadFindings(examination, node)),
+  ],
   summary(examination) {
     const { nodes, hasQuorum } = examination
     const observed = observedNodes(examination)

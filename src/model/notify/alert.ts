@@ -6,6 +6,7 @@ import { getBody, newObject, putChange } from '../catalog-object.ts'
 export const alertKinds = [
   'node-down',
   'disk',
+  'overload',
   'no-quorum',
   'controller',
   'update-failed',

@@ -1,4 +1,5 @@
 // The responses of `/mesh/stats`. Field names are wire names, in the style of the Engine API.
+import type { userKinds } from '../observed.ts'
 
 /** HTTP requests of published HTTP ports, edge routes and `mesh.http`, counted on the node that accepted them. */
 export interface HttpRates {
@@ -115,11 +116,33 @@ export interface UsageStats {
   readonly MemoryBytes: number
 }
 
+/** What one user takes of a machine's CPU and memory. */
+export interface NamedUsage {
+  /** `container` is a container that is no task, and `rest` is all that runs outside of containers. */
+  readonly Kind: (typeof userKinds)[number]
+  /** The name of the service or the container. Empty for the other kinds. */
+  readonly Name: string
+  readonly Usage: UsageStats
+}
+
+/** Returns the name of a user of CPU and memory for a table or a legend. */
+export function nameOfUser({ Kind, Name }: Pick<NamedUsage, 'Kind' | 'Name'>): string {
+  const names = {
+    service: Name,
+    container: `${Name} (container)`,
+    builds: '(builds)',
+    rest: '(rest of the machine)',
+  }
+  return names[Kind]
+}
+
 /** The current load of a service: the sum over all nodes that responded. */
 export interface ServiceStats {
   readonly ServiceID: string
   readonly Name: string
   readonly RunningTasks: number
+  /** The tasks that ran on a node that is silent now, and are not replaced yet. Absent if there is none. */
+  readonly UnknownTasks?: number
   /** The service's traffic through the ingress. Null if it has no published port and no route. */
   readonly Traffic: TrafficRates | null
   /** The sum of its tasks' `OverlayConnections`. */
@@ -179,6 +202,8 @@ export interface ClusterStats {
   readonly Services: readonly ServiceStats[]
   /** The running tasks of those services. Empty without `?tasks=1` or `?service=`. */
   readonly Tasks: readonly TaskStats[]
+  /** All that runs on the nodes besides tasks. Only with `?tasks=1`, and not with `?service=`. */
+  readonly Others?: readonly (NamedUsage & { readonly NodeID: string })[]
   readonly Nodes: readonly NodeStats[]
   /** This field and the next three are absent with `?service=`. */
   readonly Totals?: TotalStats
@@ -219,6 +244,27 @@ export interface RouteHistory extends PerStep<HttpRates> {
    * cumulative, and has a last bucket for the times above all bounds.
    */
   readonly Latency: { readonly BoundsMs: readonly number[]; readonly Counts: readonly number[] }
+  readonly Missing: readonly MissingNode[]
+}
+
+/** The peak of one figure in each step of a day, oldest first. A step without a sample is null. */
+export interface UsageSeries {
+  readonly Total: readonly (number | null)[]
+  /** Of a machine: the three users with the highest peaks, the highest first. */
+  readonly Largest: readonly (Pick<NamedUsage, 'Kind' | 'Name'> & {
+    readonly Peaks: readonly (number | null)[]
+  })[]
+}
+
+/** The last day of each figure of `UsageStats`. */
+export type UsagePeaks = Readonly<Record<keyof UsageStats, UsageSeries>>
+
+/**
+ * `GET /mesh/stats/nodes/{id or name}/usage` and `GET /mesh/stats/services/{id or name}/usage`: the
+ * CPU and memory of the last day. The last step includes the time of the response.
+ */
+export interface DailyUsage extends UsagePeaks {
+  readonly StepSeconds: number
   readonly Missing: readonly MissingNode[]
 }
 

@@ -15,6 +15,7 @@ import {
   type IngressStatus,
   type NetworkStatus,
   type NodeRecord,
+  type Overload,
 } from '#model/observed.ts'
 
 /** The parts of a node's description that do not come from its engine. */
@@ -108,6 +109,13 @@ export class NodeStatusReporter {
     } = this.#record
     this.#record = record
     this.#update(verdicts)
+  }
+
+  setOverloads(overloads: readonly Overload[]): void {
+    const { overloads: former = [], ...record } = this.#record
+    if (jsonEqual(former, overloads)) return
+    this.#record = record
+    this.#update(overloads.length === 0 ? {} : { overloads })
   }
 
   setHostFaults(hostFaults: readonly HostFault[]): void {

@@ -7,7 +7,8 @@ import { LinkRecorder } from './link-recorder.ts'
 import { TrafficMeter } from './traffic-meter.ts'
 import { TrafficRecorder } from './traffic-recorder.ts'
 import { TrafficReporter } from './traffic-reporter.ts'
-import { UsageSampler, type SamplerDeps } from './usage-sampler.ts'
+import { UsageRecorder } from './usage-recorder.ts'
+import { UsageSampler, type SampledEngine, type SamplerDeps } from './usage-sampler.ts'
 
 const statsTimeoutMs = 3000
 
@@ -19,6 +20,8 @@ export interface UsageSources {
   readonly meter: TrafficMeter
   readonly links: LinkRecorder
   readonly sampler: UsageSampler
+  /** The last day of CPU and memory. It is empty until the agent starts it. */
+  readonly recorder: UsageRecorder
   readonly reporter: TrafficReporter
 }
 
@@ -38,19 +41,31 @@ export function createUsage(
   const meter = new TrafficMeter({ ...deps, counters })
   const links = new LinkRecorder({ ...deps, counters })
   const calls = client && new DockerCalls(client.docker, deps.clock)
-  const sampler = new UsageSampler(deps, calls && statsOf(calls))
+  const sampler = new UsageSampler(deps, calls && sampledEngineOf(calls))
+  const recorder = new UsageRecorder(deps, sampler)
   const networks = () => followed?.networks ?? null
   const reporter = new TrafficReporter({ ...deps, meter, sampler, networks })
   const follow = (ingress: IngressSupervisor): void => {
     followed = ingress
     ingress.onCounts((source, counts) => counters.record(source, counts))
   }
-  return { traffic, meter, links, sampler, reporter, follow }
+  return { traffic, meter, links, sampler, recorder, reporter, follow }
 }
 
-const statsOf = (calls: DockerCalls) => (id: string) => {
-  const options = { stream: false, 'one-shot': true } as const
-  const read = (abortSignal: AbortSignal) =>
-    calls.docker.getContainer(id).stats({ ...options, abortSignal } as typeof options)
-  return calls.run(read, statsTimeoutMs).catch(() => null)
-}
+const sampledEngineOf = (calls: DockerCalls): SampledEngine => ({
+  stats(id) {
+    const options = { stream: false, 'one-shot': true } as const
+    const read = (abortSignal: AbortSignal) =>
+      calls.docker.getContainer(id).stats({ ...options, abortSignal } as typeof options)
+    return calls.run(read, statsTimeoutMs).catch(() => null)
+  },
+  names: (id) =>
+    calls
+      .listContainers({ all: true, filters: { id } })
+      .then((found) => new Map(found.map(({ Id, Names }) => [Id, ownNameOf(Names) ?? Id])))
+      .catch(() => null),
+})
+
+/** Returns a container's name. The engine also lists its aliases from `--link`, as `/other/alias`. */
+const ownNameOf = (names: readonly string[]): string | undefined =>
+  names.map((name) => name.slice(1)).find((name) => !name.includes('/'))

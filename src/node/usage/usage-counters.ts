@@ -1,8 +1,9 @@
-// Reads CPU time and memory from proc(5) and from cgroups. These files are in memory, and a
+// Reads CPU time and memory from proc(5). Its files are in memory, as those of cgroups are, and a
 // synchronous read costs a fraction of an asynchronous one.
 import { readdirSync } from 'node:fs'
 import { setImmediate as yieldToLoop } from 'node:timers/promises'
 import * as z from 'zod'
+import type { MachineMemory } from '#model/stats/overload.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 
 /** The totals of a container or a process group. */
@@ -11,13 +12,11 @@ export interface UsageCounters {
   readonly memoryBytes: number
 }
 
-/** The totals of a machine. Its CPU time is in ticks, summed over all CPUs. */
-export interface MachineCounters {
+/** The CPU time of a machine, in ticks that are summed over all CPUs. */
+export interface MachineCpu {
   readonly busyTicks: number
   readonly allTicks: number
   readonly cpus: number
-  readonly memoryBytes: number
-  readonly totalMemoryBytes: number
 }
 
 /**
@@ -27,11 +26,8 @@ export interface MachineCounters {
 const tickMs = 10
 /** How many processes or containers are read between two turns of the event loop. */
 const batchSize = 16
-/**
- * Most processes whose memory is summed for a container without the memory controller. It bounds
- * the time of one read.
- */
-const maxSummedProcesses = 128
+/** The wait that one major page fault stands for on a kernel without pressure stall information. */
+const majorFaultMs = 2
 
 /** Calls `visit` for each item, without holding up the event loop. */
 export async function visitInBatches<T>(items: Iterable<T>, visit: (item: T) => void) {
@@ -42,66 +38,31 @@ export async function visitInBatches<T>(items: Iterable<T>, visit: (item: T) => 
   }
 }
 
-/** Reads the machine's CPU ticks and memory. Returns null if proc(5) is not available. */
-export function readMachine(root = ''): MachineCounters | null {
+/** Reads the machine's CPU ticks. Returns null if proc(5) is not available. */
+export function readMachineCpu(root = ''): MachineCpu | null {
   const stat = read(`${root}/proc/stat`)
-  const meminfo = read(`${root}/proc/meminfo`)
   // user, nice, system, idle, iowait, irq, softirq and steal. Guest time is part of the first two.
   const ticks = stat.split(/\s+/, 9).slice(1).map(Number)
   const allTicks = ticks.reduce((sum, each) => sum + each, 0)
-  const totalMemoryBytes = fieldOf(meminfo, 'MemTotal:') * 1024
-  const memoryBytes = totalMemoryBytes - fieldOf(meminfo, 'MemAvailable:') * 1024
-  if (Number.isNaN(allTicks + memoryBytes)) return null
+  if (!(allTicks > 0)) return null
   const busyTicks = allTicks - (ticks[3] ?? 0) - (ticks[4] ?? 0)
-  const cpus = stat.match(/^cpu\d/gm)?.length ?? 1
-  return { busyTicks, allTicks, cpus, memoryBytes, totalMemoryBytes }
+  return { busyTicks, allTicks, cpus: stat.match(/^cpu\d/gm)?.length ?? 1 }
 }
 
-/**
- * Reads the cgroup (version 1 or 2) of the container whose main process is `pid`. Memory excludes
- * inactive page cache, as in `docker stats`. Without the memory controller, it is the sum of the
- * processes' resident sets.
- *
- * @returns Null if the container has ended, or if the daemon does not see its process or cgroup.
- */
-export function readContainer(pid: number, containerId: string, root = ''): UsageCounters | null {
-  const lines = read(`${root}/proc/${pid}/cgroup`).split('\n')
-  /**
-   * Returns the container's cgroup directory for a controller, or null. The process may be in a
-   * cgroup below that of its container, as systemd in a container is.
-   */
-  const directoryOf = (controller: string): string | null => {
-    const [, controllers, path = ''] =
-      lines
-        .map((line) => line.split(':'))
-        .find(([, names]) => names?.split(',').includes(controller)) ?? []
-    const segments = path.split('/')
-    const depth = segments.findIndex((segment) => segment.includes(containerId))
-    return depth < 0
-      ? null
-      : `${root}/sys/fs/cgroup/${controllers}${segments.slice(0, depth + 1).join('/')}`
-  }
-  const [cpu, memory, unified] = ['cpuacct', 'memory', ''].map(directoryOf)
+/** Reads the machine's memory. Returns null if proc(5) is not available. */
+export function readMachineMemory(root = ''): MachineMemory | null {
+  const meminfo = read(`${root}/proc/meminfo`)
+  const totalBytes = fieldOf(meminfo, 'MemTotal:') * 1024
+  const usedBytes = totalBytes - fieldOf(meminfo, 'MemAvailable:') * 1024
+  if (Number.isNaN(usedBytes)) return null
 
-  const memoryOf = (folder: string, usageFile: string, inactiveField: string): number =>
-    parseInt(read(`${folder}/${usageFile}`)) - fieldOf(read(`${folder}/memory.stat`), inactiveField)
-  const residentIn = (folder: string): number =>
-    (read(`${folder}/cgroup.procs`).match(/\d+/g) ?? [])
-      .slice(0, maxSummedProcesses)
-      .reduce((sum, each) => sum + residentBytesOf(each, root), 0)
-
-  // Only version 1 has the controller `cpuacct`.
-  if (cpu) {
-    return checked(
-      parseInt(read(`${cpu}/cpuacct.usage`)) / 1e6,
-      memoryOf(memory ?? cpu, 'memory.usage_in_bytes', 'total_inactive_file') || residentIn(cpu),
-    )
-  }
-  if (!unified) return null
-  return checked(
-    fieldOf(read(`${unified}/cpu.stat`), 'usage_usec') / 1000,
-    memoryOf(unified, 'memory.current', 'inactive_file') || residentIn(unified),
-  )
+  // The kernels of RHEL and the Raspberry Pi have no pressure file by default.
+  const waitedUs = /^some .*total=(\d+)/.exec(read(`${root}/proc/pressure/memory`))?.[1]
+  const waitedMs =
+    waitedUs === undefined
+      ? majorFaultMs * fieldOf(read(`${root}/proc/vmstat`), 'pgmajfault')
+      : Number(waitedUs) / 1000
+  return { usedBytes, totalBytes, waitedMs }
 }
 
 const engineStatsSchema = z.object({
@@ -143,17 +104,19 @@ export async function readSessions(
   return sums
 }
 
-const residentBytesOf = (pid: string, root = ''): number =>
+/** Returns the resident set of a process, or 0 if it has gone. */
+export const residentBytesOf = (pid: string, root = ''): number =>
   fieldOf(read(`${root}/proc/${pid}/status`), 'VmRSS:') * 1024 || 0
 
-const checked = (cpuMs: number, memoryBytes: number): UsageCounters | null =>
+/** Returns the totals, or null if one could not be read. */
+export const checked = (cpuMs: number, memoryBytes: number): UsageCounters | null =>
   Number.isNaN(cpuMs + memoryBytes) ? null : { cpuMs, memoryBytes: Math.max(0, memoryBytes) }
 
 /** Returns the number after `name` at the start of a line, or NaN. */
-const fieldOf = (text: string, name: string): number =>
+export const fieldOf = (text: string, name: string): number =>
   Number(new RegExp(`^${name}\\s+(\\d+)`, 'm').exec(text)?.[1])
 
-function read(path: string): string {
-  // The process or cgroup has gone, or the daemon may not see it.
+/** Reads a file of the kernel. It is empty if its process or cgroup has gone, or the daemon may not see it. */
+export function read(path: string): string {
   return readProcFile(path) ?? ''
 }

@@ -2,32 +2,17 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { ClusterView, TaskRecord } from '#model/observed.ts'
-import { rounded } from '#model/stats/load.ts'
-import type { NodeStats, UsageStats } from '#model/stats/stats-api.ts'
+import type { MachineMemory } from '#model/stats/overload.ts'
+import { Cgroups, type SharedLimit } from './cgroups.ts'
 import {
   parseEngineStats,
-  readContainer,
-  readMachine,
+  readMachineCpu,
+  readMachineMemory,
   readSessions,
   visitInBatches,
-  type MachineCounters,
   type UsageCounters,
 } from './usage-counters.ts'
-
-/** The CPU and memory of this node's machine, and of its running tasks by id. */
-export interface NodeUsage {
-  readonly machine: {
-    readonly Usage: UsageStats
-    readonly Capacity: NonNullable<NodeStats['Capacity']>
-  } | null
-  readonly tasks: ReadonlyMap<string, UsageStats>
-}
-
-interface UsageSample {
-  readonly atMs: number
-  readonly machine: MachineCounters | null
-  readonly tasks: ReadonlyMap<string, UsageCounters & { readonly atMs: number }>
-}
+import { usageBetween, type NodeUsage, type CounterSample } from './usage-sample.ts'
 
 /** A measurement is reused for this long, however many managers ask. */
 const freshMs = 1500
@@ -45,39 +30,56 @@ const maxWaitMs = 2000
 const maxEngineRequests = 16
 /** After this time, a sample asks the engine about no further containers. */
 const maxEngineMs = 10_000
+/** Longest wait of a sample for the names of new containers. Without a name, a container has its short id. */
+const maxNameWaitMs = 500
+/** Most containers whose names one request asks for. It bounds the length of the URL. */
+const maxNamesPerRequest = 128
 
-const noUsage: NodeUsage = { machine: null, tasks: new Map() }
+const noUsage: NodeUsage = { machine: null, tasks: new Map(), others: [] }
 
 /** What a measurement needs of the daemon. */
 export interface SamplerDeps extends DriverDeps {
   readonly node: Pick<MeshNode, 'self'>
   readonly view: () => ClusterView
+  /** The folder that has `proc` and `sys`, in tests. */
+  readonly root?: string
 }
 
-/** Resolves with the engine's statistics of a container, or with null if it does not give them promptly. */
-type EngineStats = (containerId: string) => Promise<unknown>
+/** What the sampler asks the engine. Each call resolves with null if the engine does not respond promptly. */
+export interface SampledEngine {
+  /** Returns the response of `GET /containers/{id}/stats`. */
+  stats(containerId: string): Promise<unknown>
+  /** Returns the names of those containers that the engine has, by id. */
+  names(containerIds: string[]): Promise<ReadonlyMap<string, string> | null>
+}
 
-/** Measures CPU and memory when it is asked, and at no other time. */
+/** Measures the CPU and memory of the machine, its tasks, its other containers and its builds. */
 export class UsageSampler {
   readonly #deps: SamplerDeps
-  readonly #engine: EngineStats | null
-  #last: UsageSample | null = null
+  readonly #engine: SampledEngine | null
+  readonly #cgroups: Cgroups
+  /** The names of the containers that are no tasks, by id. Null for a container of another engine. */
+  readonly #names = new Map<string, string | null>()
+  #naming: Promise<void> | null = null
+  #sharedLimit: SharedLimit | null = null
+  #last: CounterSample | null = null
   #usage = noUsage
   #measuring: Promise<void> | null = null
 
   /**
-   * Creates a sampler, which measures nothing before the first `read`.
+   * Creates a sampler, which measures only when it is asked.
    *
    * @param engine - Null with the `process` runtime.
    */
-  constructor(deps: SamplerDeps, engine: EngineStats | null) {
+  constructor(deps: SamplerDeps, engine: SampledEngine | null) {
     this.#deps = deps
     this.#engine = engine
+    this.#cgroups = new Cgroups(deps.root)
   }
 
   /**
-   * Returns the CPU and memory of the machine and its tasks. It resolves within 2 s, and never
-   * rejects. CPU is the mean since the previous measurement.
+   * Returns the current CPU and memory. It resolves within 2 s, and never rejects. CPU is the mean
+   * since the previous call.
    */
   async read(): Promise<NodeUsage> {
     const { clock, log } = this.#deps
@@ -92,6 +94,94 @@ export class UsageSampler {
     return this.#usage
   }
 
+  /** Reads only the machine's memory, which is cheap. Returns null if proc(5) is not available. */
+  readMemory(): MachineMemory | null {
+    const host = readMachineMemory(this.#deps.root)
+    if (host === null || this.#sharedLimit === null) return host
+    const usedBytes = this.#cgroups.readUnavailableBytes(this.#sharedLimit.path)
+    return usedBytes >= 0 ? { ...host, usedBytes, totalBytes: this.#sharedLimit.bytes } : host
+  }
+
+  /** Reads the totals that the kernel shows. It lacks the containers whose cgroups the daemon cannot see. */
+  async sample(): Promise<CounterSample> {
+    const { clock, root } = this.#deps
+    const sample: CounterSample = {
+      atMs: clock.monotonicMs(),
+      cpu: readMachineCpu(root),
+      memory: null,
+      tasks: new Map(),
+      containers: new Map(),
+      builds: new Map(),
+    }
+
+    if (this.#engine === null) {
+      const records = this.#records().filter(([, record]) => isRunning(record))
+      const sessions = await readSessions(new Set(records.map(([, { pid }]) => pid)))
+      for (const [task, { pid }] of records) this.#add(sample.tasks, task, sessions.get(pid))
+      return { ...sample, memory: this.readMemory() }
+    }
+
+    const { tasks, containers, builds } = this.#findCgroups()
+    const memory = this.readMemory()
+    const readAll = (into: CounterSample['tasks'], paths: Iterable<readonly [string, string]>) =>
+      visitInBatches(paths, ([id, path]) => this.#add(into, id, this.#cgroups.read(path)))
+    await readAll(sample.tasks, tasks)
+    await readAll(sample.containers, containers)
+    await readAll(sample.builds, builds)
+
+    await this.#learnNames(containers)
+    for (const [id, counters] of sample.containers) {
+      const name = this.#names.get(id)
+      if (name === null) sample.containers.delete(id)
+      else if (name !== undefined) sample.containers.set(id, { ...counters, name })
+    }
+    return { ...sample, memory }
+  }
+
+  #records(): [task: string, record: TaskRecord][] {
+    const { view, node } = this.#deps
+    return [...(view().observed.tasks.get(node.self) ?? [])]
+  }
+
+  #add(into: CounterSample['tasks'], id: string, counters: UsageCounters | null | undefined): void {
+    if (counters) into.set(id, { ...counters, atMs: this.#deps.clock.monotonicMs() })
+  }
+
+  /** Returns the paths of the cgroups by the id of their task, container or build, and renews the shared limit. */
+  #findCgroups() {
+    const records = this.#records()
+    let { containers, builds } = this.#cgroups.list()
+    const unlisted = records.filter(([, it]) => isRunning(it) && !containers.has(it.containerId))
+    const added = unlisted.filter(([, it]) => this.#cgroups.addParentOf(it.pid, it.containerId))
+    if (added.length > 0) ({ containers, builds } = this.#cgroups.list())
+
+    const tasks = new Map<string, string>()
+    for (const [task, { containerId }] of records) {
+      const path = containers.get(containerId)
+      if (path !== undefined) tasks.set(task, path)
+      containers.delete(containerId)
+    }
+
+    const hostBytes = readMachineMemory(this.#deps.root)?.totalBytes ?? 0
+    this.#sharedLimit = this.#cgroups.findSharedLimit([...tasks.values()], hostBytes)
+    return { tasks, containers, builds: builds.map((path) => [path, path] as const) }
+  }
+
+  /** Asks the engine for the names of new containers, and forgets those of containers that have ended. */
+  async #learnNames(containers: ReadonlyMap<string, unknown>): Promise<void> {
+    for (const id of this.#names.keys()) if (!containers.has(id)) this.#names.delete(id)
+    const ids = [...containers.keys()]
+      .filter((id) => !this.#names.has(id))
+      .slice(0, maxNamesPerRequest)
+    if (ids.length === 0 || this.#engine === null) return
+
+    this.#naming ??= this.#engine.names(ids).then((names) => {
+      if (names !== null) for (const id of ids) this.#names.set(id, names.get(id) ?? null)
+      this.#naming = null
+    })
+    await withTimeout(this.#deps.clock, maxNameWaitMs, this.#naming, () => {})
+  }
+
   async #measure(): Promise<void> {
     const isFirst = this.#last === null
     await this.#update()
@@ -101,68 +191,24 @@ export class UsageSampler {
   }
 
   async #update(): Promise<void> {
-    const { clock, view, node } = this.#deps
-    const records = [...(view().observed.tasks.get(node.self) ?? [])].filter(
-      ([, { state, pid }]) => state === 'running' && pid > 0,
-    )
-    const tasks = new Map<string, UsageCounters & { atMs: number }>()
-    const add = (task: string, counters: UsageCounters | null | undefined): void => {
-      if (counters) tasks.set(task, { ...counters, atMs: clock.monotonicMs() })
-    }
-
-    if (this.#engine === null) {
-      const sessions = await readSessions(new Set(records.map(([, { pid }]) => pid)))
-      for (const [task, { pid }] of records) add(task, sessions.get(pid))
-    } else {
-      await visitInBatches(records, ([task, { pid, containerId }]) =>
-        add(task, readContainer(pid, containerId)),
-      )
-      await this.#readFromEngine(
-        records.filter(([task]) => !tasks.has(task)),
-        add,
-      )
-    }
-
-    const sample = { atMs: clock.monotonicMs(), machine: readMachine(), tasks }
+    const sample = await this.sample()
+    await this.#addFromEngine(sample)
     this.#usage = usageBetween(this.#last, sample)
-    this.#last = sample
+    this.#last = { ...sample, atMs: this.#deps.clock.monotonicMs() }
   }
 
-  /** Asks the engine about the containers whose cgroups the daemon cannot see, which is slower. */
-  async #readFromEngine(
-    records: [string, TaskRecord][],
-    add: (task: string, counters: UsageCounters | null) => void,
-  ): Promise<void> {
+  /** Asks the engine about the tasks whose cgroups the daemon cannot see, which is slower. */
+  async #addFromEngine({ tasks }: CounterSample): Promise<void> {
     const { clock } = this.#deps
+    const records = this.#records().filter(([task, it]) => isRunning(it) && !tasks.has(task))
     const deadlineMs = clock.monotonicMs() + maxEngineMs
     while (records.length > 0 && clock.monotonicMs() < deadlineMs) {
       const requests = records.splice(0, maxEngineRequests).map(async ([task, { containerId }]) => {
-        add(task, parseEngineStats(await this.#engine?.(containerId)))
+        this.#add(tasks, task, parseEngineStats(await this.#engine?.stats(containerId)))
       })
       await Promise.all(requests)
     }
   }
 }
 
-function usageBetween(before: UsageSample | null, { machine, tasks }: UsageSample): NodeUsage {
-  const taskUsage = [...tasks].map(([task, { cpuMs, memoryBytes, atMs }]): [string, UsageStats] => {
-    const last = before?.tasks.get(task)
-    const Cpus = last ? ratio(cpuMs - last.cpuMs, atMs - last.atMs) : null
-    return [task, { Cpus, MemoryBytes: memoryBytes }]
-  })
-  return { machine: machine && machineUsage(before?.machine, machine), tasks: new Map(taskUsage) }
-}
-
-function machineUsage(
-  last: MachineCounters | null | undefined,
-  { busyTicks, allTicks, cpus, memoryBytes, totalMemoryBytes }: MachineCounters,
-): NodeUsage['machine'] {
-  const Cpus = last ? ratio(cpus * (busyTicks - last.busyTicks), allTicks - last.allTicks) : null
-  return {
-    Usage: { Cpus, MemoryBytes: memoryBytes },
-    Capacity: { Cpus: cpus, MemoryBytes: totalMemoryBytes },
-  }
-}
-
-const ratio = (used: number, elapsed: number): number | null =>
-  elapsed > 0 ? rounded(Math.max(0, used) / elapsed) : null
+const isRunning = ({ state, pid }: TaskRecord): boolean => state === 'running' && pid > 0

@@ -24,6 +24,21 @@ const usage: Scenario = {
     })
     const table = await ok(fixture.machines[0], 'top', 'measured')
     assert.match(table, /^measured\.1 +n2 +[\d.]+% +[\d.]+MiB +- /m)
+
+    await waitFor('the node records its history', async () => {
+      const { MemoryBytes } = await fixture.withClient(fixture.machines[0], (client) =>
+        client.call('GET /mesh/stats/nodes/{}/usage', 'n2'),
+      )
+      return MemoryBytes.Total.some((peak) => peak !== null)
+    })
+    const { engine } = fixture.machines[1]
+    if (engine) {
+      await engine.docker('run', '-d', '--network=none', '--name=alone', 'busybox', 'sleep', '600')
+      await waitFor('top lists the container', async () =>
+        /^alone \(container\) +n2 /m.test(await ok(fixture.machines[0], 'top', '--tasks')),
+      )
+      await engine.docker('rm', '-f', 'alone')
+    }
     await removeServices(fixture, 'measured')
   },
 }

@@ -72,6 +72,7 @@ const pages = [
   ['#/services/db/traffic', 'db', 'Open connections'],
   ['#/services/waiting', 'waiting', '1 task pending'],
   ['#/services/failing/tasks', 'failing', 'Task failing.1 failed'],
+  ['#/services/web/tasks', 'web', '24-hour peak'],
   ['#/routes', 'Routes', 'Shadowed'],
   ['#/routes/staff', 'staff', 'Where the time went'],
   ['#/routes?search=web.localhost', 'Routes', 'gets the request'],

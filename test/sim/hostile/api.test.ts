@@ -143,6 +143,7 @@ const probes: Readonly<Record<NodeRequestKind, ResponseProbe | string>> = {
     },
   },
   '/mesh/stats/self/': { request: 'GET /mesh/stats/services/web' },
+  '/mesh/stats/usage/self': { request: 'GET /mesh/stats/services/web/usage' },
   '/mesh/streams/': 'The table of streams below has these.',
   '/mesh/tap/self': 'The response is a stream; test/src/api/tap has a node that lies.',
   '/mesh/traffic/self': 'The leader asks by itself; see traffic.test.ts.',

@@ -99,6 +99,17 @@ export class HostileRecords {
       failingBackends: ['unknown'],
       unansweredBackends: ['unknown'],
       failedUntil: [{ id: 'unknown', atMs: 0 }],
+      overloads: [
+        {
+          kind: 'memory',
+          fromMs: 0,
+          toMs: this.#pick([0, 253_402_300_799_000]),
+          stalledMs: 0,
+          capacity: 0,
+          users: [{ kind: 'service', name: this.#pick(['web', '; reboot']), amount: 1e300 }],
+          count: 3,
+        },
+      ],
       hostFaults: this.#pick([[], ['rules-flushed', 'unknown']]),
     }
     const unreachablePeers = this.#unreachablePeers

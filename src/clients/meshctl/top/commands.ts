@@ -11,6 +11,8 @@ CPU is in percent of one CPU. Rates are means over the last 12 seconds. Containe
 servers behind the edge have rows too, and "(no route)" has what the edge answers without a route.
 The columns 2XX to 5XX of --routes count the responses of the last 5 minutes, and LEFT the clients that
 left before a response (499).
+--tasks also lists stand-alone containers, builds, and the rest of each machine. A "?" under TASKS
+stands for the tasks of a node that does not respond.
 
 Examples:
   meshctl top --sort requests

@@ -1,9 +1,11 @@
 // Turns the statistics into the rows of `meshctl top`.
 import {
+  nameOfUser,
   unroutedName,
   type ClusterStats,
   type NodeStats,
   type RouteStats,
+  type ServiceStats,
   type TrafficRates,
   type UsageStats,
 } from '#model/stats/stats-api.ts'
@@ -97,21 +99,33 @@ export function formatTop(io: CliIo, stats: ClusterStats, layout: TopLayout): st
 }
 
 function entriesOf(stats: ClusterStats, view: TopView): TopEntry[] {
-  const { Services, Tasks, Nodes, Routes = [] } = stats
+  const { Services, Tasks, Others = [], Nodes, Routes = [] } = stats
   if (view === 'routes') return Routes.map(routeEntry)
   if (view === 'nodes') return Nodes.map((node) => ({ ...node, fields: nodeFields(node) }))
   if (view === 'services') {
     const services = Services.map((service) => ({
       ...service,
-      fields: { ID: service.ServiceID, Tasks: String(service.RunningTasks) },
+      fields: { ID: service.ServiceID, Tasks: formatTaskCount(service) },
     }))
     return [...services, ...edgeEntries(stats)]
   }
   const nodeNames = new Map(Nodes.map(({ NodeID, Name }) => [NodeID, Name]))
-  return Tasks.map((task) => ({
-    ...task,
-    fields: { ID: task.TaskID, Node: nodeNames.get(task.NodeID) ?? task.NodeID },
-  }))
+  const fieldsOf = (ID: string, node: string) => ({ ID, Node: nodeNames.get(node) ?? node })
+  return [
+    ...Tasks.map((task) => ({ ...task, fields: fieldsOf(task.TaskID, task.NodeID) })),
+    ...Others.map((other) => ({
+      Name: nameOfUser(other),
+      Usage: other.Usage,
+      Traffic: null,
+      fields: fieldsOf('', other.NodeID),
+    })),
+  ]
+}
+
+/** Formats the number of running tasks. `?` stands for the tasks of a silent node. */
+function formatTaskCount({ RunningTasks, UnknownTasks }: ServiceStats): string {
+  if (UnknownTasks === undefined) return String(RunningTasks)
+  return RunningTasks === 0 ? '?' : `${RunningTasks}+?`
 }
 
 /** Returns the rows of the edge's traffic that reaches no service. */

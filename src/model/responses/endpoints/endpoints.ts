@@ -16,7 +16,13 @@ import type { EdgeSettings } from '../../edge/settings.ts'
 import type { AddedReceiver, NewReceiver, NotifyReport } from '../../notify/report.ts'
 import type { DataKind, DataSpec } from '../../secrets/data-object.ts'
 import type { Load } from '../../stats/load.ts'
-import type { ClusterStats, RouteHistory, ServiceHistory } from '../../stats/stats-api.ts'
+import type {
+  ClusterStats,
+  DailyUsage,
+  RouteHistory,
+  ServiceHistory,
+  UsagePeaks,
+} from '../../stats/stats-api.ts'
 import type { ApiDisruption, Disruption } from '../../traffic/disruption.ts'
 import type { TrafficReport } from '../../traffic/figures.ts'
 import type { VolumeReport } from '../../volumes/report.ts'
@@ -209,8 +215,10 @@ export interface Endpoints extends DataEndpoints {
     response: ClusterStats
   }
   'GET /mesh/stats/nodes/{}': { response: NodeLinks }
+  'GET /mesh/stats/nodes/{}/usage': { response: DailyUsage }
   'GET /mesh/stats/route': { query: { name: string }; response: RouteHistory }
   'GET /mesh/stats/services/{}': { response: ServiceHistory }
+  'GET /mesh/stats/services/{}/usage': { response: DailyUsage }
   /** Streams the requests of all nodes, as one `TapBatch` on each line. */
   'GET /mesh/tap': { query: TapQuery }
   'GET /mesh/watch': object
@@ -311,6 +319,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/self': { response: object }
   'GET /mesh/stats/self/route': { query: { name: string }; response: Load[] }
   'GET /mesh/stats/self/{}': { response: Load[] }
+  'GET /mesh/stats/usage/self': { query: { service?: string }; response: UsagePeaks }
   'GET /mesh/tap/self': { query: { poll: string }; response: object }
   'GET /mesh/traffic/self': { query: { fresh?: Flag }; response: TrafficReport }
   'POST /mesh/traffic/wake/{}': { query: { cause?: string }; response: EmptyResult }

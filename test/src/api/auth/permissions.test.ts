@@ -26,6 +26,8 @@ const expected = {
     'GET /mesh/whoami',
     'GET /mesh/stats',
     'GET /mesh/stats/services/web',
+    'GET /mesh/stats/services/web/usage',
+    'GET /mesh/stats/nodes/n1/usage',
     'GET /nodes/',
     'GET /mesh/certificates/%2A.example.com',
   ],

@@ -5,10 +5,12 @@ import { test } from 'node:test'
 import { toStatsReport } from '#api/stats/node-report.ts'
 import { IngressCounters } from '#node/usage/ingress-counters.ts'
 import { TrafficRecorder } from '#node/usage/traffic-recorder.ts'
+import type { UsageRecorder } from '#node/usage/usage-recorder.ts'
 import type { CliIo } from '#clients/meshctl/session/session.ts'
 import { formatTop } from '#clients/meshctl/top/table.ts'
 import { servicesOf } from '#model/service.ts'
-import type { ClusterStats, ServiceHistory } from '#model/stats/stats-api.ts'
+import type { ClusterStats, DailyUsage, ServiceHistory } from '#model/stats/stats-api.ts'
+import { UsageHistory } from '#model/stats/usage-history.ts'
 import { tasksOfService } from '#model/task.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -23,6 +25,13 @@ const listener = (serviceId: string, protocol: string) => ({
   protocol: 'tcp',
   options: { protocol },
 })
+
+const Usage = { Cpus: 0.5, MemoryBytes: 2048 }
+const others = [
+  { Kind: 'container', Name: 'redis', Usage },
+  { Kind: 'container', Name: 'run `this`', Usage },
+  { Kind: 'builds', Name: '', Usage },
+] as const
 
 /**
  * Starts n1, which is asked, and a server for n2. Both have had 20 s of traffic, on clocks that are
@@ -39,13 +48,20 @@ async function startTwo() {
   })
   const [first, second] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
   const peer = { mode: 'up' as 'up' | 'reset' | 'silent' | 'failing', requests: 0 }
+  // Both nodes have had the same day.
+  const history = new UsageHistory()
+  history.add(0, { Cpus: 1, MemoryBytes: 9000 }, [{ Kind: 'service', Name: 'web', Usage }])
   const other = createServer(({ url = '', socket }, res) => {
     peer.requests++
     if (peer.mode === 'silent') return
     if (peer.mode === 'reset') return void socket.destroy()
     if (peer.mode === 'failing') return void res.writeHead(500).end('{"message":"out of order"}')
+    if (url.startsWith('/mesh/stats/usage/self')) {
+      const peaks = url.endsWith('=web') ? history.ofService('web', 0) : history.ofMachine(0)
+      return void res.end(JSON.stringify(peaks))
+    }
     const id = url.split('/')[4]
-    const usage = { machine: null, tasks: new Map([[web2, { Cpus: 0.5, MemoryBytes: 2048 }]]) }
+    const usage = { machine: null, tasks: new Map([[web2, Usage]]), others }
     const { traffic } = second
     res.end(JSON.stringify(id ? traffic.history(id, 90) : toStatsReport(traffic, usage, [])))
   })
@@ -56,6 +72,7 @@ async function startTwo() {
     {
       clock: { ...systemClock, monotonicMs: () => nowMs },
       traffic: first.traffic,
+      recorder: { history } as UsageRecorder,
       routeTable: () =>
         ({ listeners: [listener(web, 'http'), listener(db, 'tcp')] }) as unknown as RouteTable,
       dialApi: () => ({
@@ -122,7 +139,10 @@ test('top prints the sums of all nodes, once and without escapes when it is pipe
   const names = async (...args: string[]) =>
     (await cluster.top(...args, '--format', '{{.Name}}')).rows.join()
   assert.equal(await names('--sort', 'open'), 'db,web,worker')
-  assert.equal(await names('--tasks', '--sort', 'name'), 'db.1,web.1,web.2,worker.1')
+  assert.equal(
+    await names('--tasks', '--sort', 'name'),
+    '(builds),(rest of the machine),db.1,NAME (container),redis (container),web.1,web.2,worker.1',
+  )
   assert.equal(await names('web', '--sort', 'errors'), 'web.2,web.1')
   assert.equal(await names('--nodes', '--sort', 'name'), 'n1,n2')
   const format = 'table {{.Name}}\t{{.Node}}\t{{.Requests}}'
@@ -185,8 +205,30 @@ test('a node that failed is named and not waited for, until it responds again', 
   const { mesh } = cluster.server
   mesh.setMember(mesh.nodeIds[1] ?? mesh.self, 'dead')
   assert.deepEqual(await cluster.missing(), ['n2 is down'])
-  const { Tasks, Missing } = await cluster.get<ClusterStats>('/mesh/stats?tasks=1')
-  assert.ok(Tasks.length > 0 && Tasks.every(({ NodeID }) => NodeID !== Missing[0]?.NodeID))
+  const { rows: counts } = await cluster.top('--format', '{{.Name}} {{.Tasks}}')
+  assert.deepEqual(counts.toSorted(), ['db 1', 'web 1+?', 'worker 1'])
+  const stats = await cluster.get<ClusterStats>('/mesh/stats?service=web')
+  const Services = stats.Services.map((service) => ({ ...service, RunningTasks: 0 }))
+  const layout = { view: 'services', sort: 'cpu', format: 'table', isCompact: true } as const
+  assert.match(formatTop({} as CliIo, { ...stats, Services }, layout), /^web +\? /m)
+  const format = '{{.Name}} {{.Node}} {{.Memory}}'
+  assert.ok((await cluster.top('web', '--format', format)).rows.includes('web.2 n2 -'))
+})
+
+test("a service's day of CPU and memory is summed over the nodes, and a node's is its own", async () => {
+  await using cluster = await startTwo()
+  const service = await cluster.get<DailyUsage>('/mesh/stats/services/web/usage')
+  assert.deepEqual([service.StepSeconds, service.Cpus.Total.length], [300, 288])
+  assert.deepEqual(service.MemoryBytes.Total.slice(-2), [null, 4096])
+
+  const { Total, Largest } = (await cluster.get<DailyUsage>('/mesh/stats/nodes/n2/usage')).Cpus
+  assert.deepEqual([Total.at(-1), Largest[0]?.Name, Largest[0]?.Peaks.at(-1)], [1, 'web', 0.5])
+
+  // A node of 1.1 rejects the request too.
+  cluster.peer.mode = 'failing'
+  const own = await cluster.get<DailyUsage>('/mesh/stats/nodes/n1/usage')
+  const { Missing, Cpus } = await cluster.get<DailyUsage>('/mesh/stats/nodes/n2/usage')
+  assert.deepEqual([own.Missing, Missing[0]?.Name, Cpus.Total.at(-1)], [[], 'n2', null])
 })
 
 test('a worker reports only its own part', async () => {

@@ -24,6 +24,10 @@ export function formatPercent(share: Measured): string {
   return share > 0 && share < 0.0001 ? '<0.01%' : `${formatNumber(share * 100)}%`
 }
 
+/** Formats a use of CPU, where 1 is one fully used CPU: `0.25 CPUs`. */
+export const formatCpus = (cpus: Measured): string =>
+  isKnown(cpus) ? `${formatNumber(cpus)} ${cpus === 1 ? 'CPU' : 'CPUs'}` : unknown
+
 const byteUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
 
 /** Formats bytes in binary units. */

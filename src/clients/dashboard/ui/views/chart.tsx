@@ -1,9 +1,9 @@
-// A figure with the chart of its last 15 minutes.
+// A figure with the chart of its recent past.
 import type { ComponentChildren, JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
-import { formatClock, formatPercent, formatThroughput } from '../logic/format.ts'
+import { formatClock, formatPercent, formatSize, formatThroughput } from '../logic/format.ts'
 import { loneIndexesOf } from '../logic/traffic.ts'
 import { theme } from '../theme.ts'
 import { Figure } from './elements.tsx'
@@ -25,6 +25,8 @@ interface ChartProps {
   readonly current: number | null | undefined
   readonly values: readonly (number | null)[]
   readonly stepSeconds: number
+  /** The time that the values cover, as an adjective. The default is `15-minute`. */
+  readonly span?: string
   readonly format: (value: number | null | undefined) => string
   /** The custom property that holds the colour of the line. */
   readonly color: string
@@ -37,7 +39,7 @@ interface ChartProps {
 }
 
 export function Chart(props: ChartProps): JSX.Element {
-  const { label, values, stepSeconds, format, lines = [] } = props
+  const { label, values, stepSeconds, format, span = '15-minute', lines = [] } = props
   const container = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot | null>(null)
   const marks = useRef(props.marks)
@@ -67,7 +69,7 @@ export function Chart(props: ChartProps): JSX.Element {
   }, [values, theme.value])
 
   const known = [...values, props.current ?? null].filter((value) => value !== null)
-  const peak = `15-minute peak: ${format(known.length === 0 ? null : Math.max(...known))}`
+  const peak = `${span} peak: ${format(known.length === 0 ? null : Math.max(...known))}`
   const pointedAtMs = (plot.current?.data[0][pointed ?? 0] ?? 0) * 1000
   const note = pointed === null ? peak : `${formatClock(pointedAtMs)}: ${format(values[pointed])}`
   const isNear = ({ atMs }: ChartMark): boolean =>
@@ -111,7 +113,7 @@ function plotOptions(
     size: (_, labels) => 14 + 6.5 * Math.max(2, ...(labels ?? []).map(({ length }) => length)),
     grid: { stroke: style.getPropertyValue('--line'), width: 1 },
     values: (_, ticks) => ticks.map(format),
-    ...(format === formatThroughput && { incrs: binarySteps }),
+    ...((format === formatThroughput || format === formatSize) && { incrs: binarySteps }),
   }
 
   const fill = `color-mix(in srgb, ${stroke} 12%, transparent)`

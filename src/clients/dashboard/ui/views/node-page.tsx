@@ -31,6 +31,7 @@ import {
 } from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
 import { nameOfTask } from './service-tasks.tsx'
+import { UsageCharts } from './usage-charts.tsx'
 
 const refreshMs = 3000
 
@@ -65,6 +66,7 @@ function NodeDetails({ node }: { node: NodeSummary }): JSX.Element {
         <p class={`notice ${node.State === 'down' ? 'bad' : 'warn'}`}>{problem}</p>
       ))}
       <Totals node={node} links={links.error ? [] : (links.data?.Links ?? [])} />
+      <UsageCharts of="nodes" id={node.ID} current={statsOf(node)?.Usage} />
       <Panel title="Links to other nodes">
         <Loaded from={links} what="the links">
           {(report) => <Links name={node.Name} report={report} />}
@@ -75,8 +77,10 @@ function NodeDetails({ node }: { node: NodeSummary }): JSX.Element {
   )
 }
 
+const statsOf = ({ ID }: NodeSummary) => stats.value?.Nodes.find(({ NodeID }) => NodeID === ID)
+
 function Totals({ node, links }: { node: NodeSummary; links: readonly ApiNodeLink[] }) {
-  const { Usage, Capacity } = stats.value?.Nodes.find(({ NodeID }) => NodeID === node.ID) ?? {}
+  const { Usage, Capacity } = statsOf(node) ?? {}
   const cpus = Capacity?.Cpus ?? node.NanoCPUs / 1e9
   const cpuShare = Usage?.Cpus && Math.min(Usage.Cpus / cpus, 1)
   const measured = links.flatMap(({ Figures }) => Figures ?? [])

@@ -18,6 +18,7 @@ import { SpecPanel } from './service-spec.tsx'
 import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
 import { ControlledTraffic } from './service-traffic.tsx'
+import { UsageCharts } from './usage-charts.tsx'
 import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The page of the service with this name. */
@@ -120,6 +121,7 @@ function TasksTab({ service, tasks }: ServiceTabProps): JSX.Element {
   return (
     <>
       <StatsNotice />
+      <UsageCharts of="services" id={service.ID} current={load?.Services[0]?.Usage} />
       <CurrentTasks service={service} tasks={tasks} load={load} />
       <div class="columns">
         <TaskHistory service={service} tasks={tasks} />
