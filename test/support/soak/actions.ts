@@ -195,6 +195,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     inverse: setStackState('start', 'started'),
   },
   'stop a database': {
+    interrupts: ({ stack }) => [`${stack}_db`],
     run: setDatabaseState('stop', 'stopped'),
     inverse: setDatabaseState('start', 'started'),
   },

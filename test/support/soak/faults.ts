@@ -69,6 +69,17 @@ export const faults: Readonly<Record<string, SoakFault>> = {
     engine.resume()
   },
 
+  async 'stall the node'({ machine, hold }) {
+    const pid = machine.ingressPid
+    machine.signalDaemon('SIGSTOP')
+    machine.signalIngress(pid, 'SIGSTOP')
+    machine.engine.hang()
+    await hold()
+    machine.engine.resume()
+    machine.signalIngress(pid, 'SIGCONT')
+    machine.signalDaemon('SIGCONT')
+  },
+
   async 'cut the power'({ machine, hold }) {
     await machine.cutPower()
     await hold()

@@ -10,7 +10,7 @@ export interface SiteProbe {
   /** A further service without which the request fails. */
   readonly needs?: string
   readonly isForbidden?: true
-  /** The service may run two tasks at once, so no action may fail the request. */
+  /** The service may run two tasks at once, or restarts quickly, so no action may fail the request. */
   readonly isPromised?: true
   /** The key of the value that opens this way. While the value is empty, the request must fail. */
   readonly opensWith?: string

@@ -115,7 +115,12 @@ const database: AppOptions = {
 const stacks = {
   shop: {
     web: { deploy: { replicas: 2 }, keys: { ports: ['8080:80'] } },
-    db: { ...database, environment: { STOP_DELAY: '4' } },
+    // A site with one replica and a volume. Its visitors wait through each restart, and then for its limit.
+    db: {
+      ...database,
+      labels: { ...database.labels, 'mesh.max-requests': '2' },
+      environment: { STOP_DELAY: '4' },
+    },
     auth: { deploy: { mode: 'global' }, labels: { 'mesh.http': '80' } },
     admin: {
       labels: traefikRoute('shop-admin', ['forwardauth.address', 'http://auth/cgi-bin/app?login']),
@@ -238,7 +243,7 @@ export const probes: readonly SiteProbe[] = [
   visit('shop_web', { name: 'the floating address', address: floatingAddress }),
   visit('shop_admin', { isPromised: true, authorization: 'Bearer staff', needs: 'shop_auth' }),
   visit('shop_admin', { isForbidden: true, authorization: 'Bearer guest' }),
-  visit('shop_db'),
+  visit('shop_db', { isPromised: true }),
   visit('shop_db', { isForbidden: true, isStranger: true }),
   visit('blog_web', { isPromised: true, authorization: password }),
   visit('blog_web', { isForbidden: true }),
