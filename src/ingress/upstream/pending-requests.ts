@@ -28,7 +28,6 @@ const paces = {
 
 /** The pending requests of one upstream, the oldest first. */
 interface Queue {
-  readonly upstream: QueueOwner
   readonly count: { -readonly [Field in keyof PendingCount]: PendingCount[Field] }
   readonly requests: Set<PendingRequest>
   pace: keyof typeof paces
@@ -36,8 +35,9 @@ interface Queue {
 }
 
 /**
- * The clients of one worker that wait for a task: in a restart, in a wake, or while a node is silent.
- * Envoy calls them pending requests. Nothing of them has been sent, so any request may wait.
+ * The clients of one worker that wait for a task: in a restart, in a wake, while a node is silent,
+ * or above `mesh.max-requests`. Envoy calls them pending requests. Nothing of them has been sent, so any
+ * request may wait.
  *
  * The queue gives turns and keeps the time. Each request knows its own deadline, and takes its place
  * within the limit of its service from `NodeLoad`.
@@ -112,7 +112,7 @@ export class PendingRequests {
   #open(upstream: QueueOwner): Queue {
     const id = upstream.serviceId
     const count = this.#counts.getOrInsert(id, { id, open: 0, ended: 0, waitSumMs: 0 })
-    const queue: Queue = { upstream, count, requests: new Set(), pace: 'probing', cancelRound() {} }
+    const queue: Queue = { count, requests: new Set(), pace: 'probing', cancelRound() {} }
     this.#queues.set(upstream, queue)
     this.#schedule(queue)
     return queue

@@ -18,6 +18,7 @@ export class WaitPeriod {
   #hasAccepted = false
   /** The end of the current or last period. Null while there is no outage. */
   #endsAtMs: number | null = null
+  /** When a client last looked for a host and found none. */
   #noHostAtMs = 0
 
   /**
@@ -70,6 +71,7 @@ export class WaitPeriod {
     this.#noHostAtMs = nowMs
   }
 
+  /** Ends the period because a task has accepted, unless the table still waits for a new task. */
   onConnected(): void {
     if (this.#readiness?.state !== 'starting') this.#endsAtMs = null
   }
