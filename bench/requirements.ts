@@ -22,6 +22,7 @@ const packages = {
   'docker-registry': 'docker-registry',
   dockerd: 'docker.io',
   git: 'git',
+  gunicorn: 'gunicorn',
   h2load: 'nghttp2-client',
   haproxy: 'haproxy',
   initdb: 'postgresql',
@@ -95,6 +96,7 @@ const needs = {
   'push-first': [...engines, ...registry, ...history],
   volume: [...engines, ...registry, 'tc', 'initdb', 'pgbench', 'rsync'],
   backup: [...engines, 'restic', 'rclone', 'openssl', 'micromamba'],
+  flood: ['gunicorn'],
   wake: engines,
 } as const satisfies Record<string, readonly Requirement[]>
 

@@ -9,6 +9,7 @@ import { measureBackup } from './backup.ts'
 import { measureDeploy } from './deploy.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
+import { measureFlood } from './flood.ts'
 import { measureFootprint } from './footprint.ts'
 import { measureIdleConnections } from './idle-connections.ts'
 import { measureIdle } from './idle.ts'
@@ -77,6 +78,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'push-first': (options) => measureFirstPush({ rounds: 3, megabytes: 200, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
   backup: (options) => measureBackup({ rounds: 3, megabytes: 1000, ...options }),
+  flood: (options) => measureFlood({ seconds: 30, ...options }),
   wake: (options) => measureWake({ rounds: 7, ...options }),
 }
 

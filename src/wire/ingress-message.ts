@@ -106,7 +106,6 @@ const options: z.ZodType<ListenerConfig['options']> = z.object({
   outageTimeoutMs: z.number().positive().exactOptional(),
   maxConnections: count.nullable(),
   maxConnectionsPerSource: count.nullable(),
-  maxRequests: count.exactOptional(),
   maxRequestsPerSource: count.exactOptional(),
   maxHeadMemoryBytes: count.exactOptional(),
   headTimeoutMs: z.number().positive(),
@@ -165,6 +164,7 @@ const control = z.object({
     .object({ id: z.string(), percent: count.max(100), previews: z.array(z.string()) })
     .exactOptional(),
   isMeasured: z.boolean().exactOptional(),
+  maxRequests: count.exactOptional(),
   sleep: z
     .object({
       isAsleep: z.boolean(),

@@ -8,6 +8,8 @@ export const promises: Readonly<Record<string, string>> = {
   'a rolling update': 'a start-first update replaces every task and fails no request',
   'a broken release leaves the site up': 'two broken releases in a row, and then a good release',
   'a restart fails no new request': 'an update and a crash of a site with one replica and a volume',
+  'a flooded site gets no more than its limit':
+    'mesh.max-requests keeps the surplus in the ingress',
   'a page gets its script in an update': 'a page of the old version gets its script',
   "an image's VOLUME is not dropped in silence": "a deploy names an image's own VOLUME",
   'a releaser reads no other stack': "no list has a neighbour's marker",

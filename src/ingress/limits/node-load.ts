@@ -4,11 +4,14 @@ import { sourceKeyOf } from '#mesh/base/ip-address.ts'
 import type { LoadCounts, RefusalCount } from '#wire/ingress-counts.ts'
 import type { RefusalReason } from '#wire/ingress-series.ts'
 import { exceedsShare, marginOf, maxPendingOf, onsets, type IngressCapacity } from './capacity.ts'
+import { RequestLimiter } from './request-limiter.ts'
 import { countTables, totalCells, type SharedCounts } from './shared-counts.ts'
 
 /** What a `NodeLoad` needs from its worker. */
 export interface NodeLoadDeps {
   readonly clock: Clock
+  /** Runs an action after the events of the current loop iteration. */
+  defer(action: () => void): void
   /** The open sockets of this thread, of all kinds. */
   countSockets(): number
   /** The streams that this thread has opened to a peer. */
@@ -57,6 +60,8 @@ const localPorts = 28_000
  * is not the cause.
  */
 const minPathUnits = 256
+/** The share of a service's pending requests beyond which those above `mesh.max-requests` are shed. */
+const nearlyFullQueue = 0.9
 /** What a source may hold after it has filled the TCP memory. Otherwise it would do so again at once. */
 const throttling = { maxUnits: 32, durationMs: 60_000 } as const
 
@@ -66,6 +71,7 @@ const throttling = { maxUnits: 32, durationMs: 60_000 } as const
  */
 export class NodeLoad {
   readonly counts: SharedCounts
+  readonly requestLimiter: RequestLimiter
   readonly #deps: NodeLoadDeps
   #capacity: IngressCapacity
   #margin = 0
@@ -88,6 +94,13 @@ export class NodeLoad {
     this.#deps = deps
     this.#capacity = capacity
     this.setCapacity(capacity)
+    this.requestLimiter = new RequestLimiter({
+      clock: deps.clock,
+      counts,
+      defer: (action) => deps.defer(action),
+      isQueueNearlyFull: (key) =>
+        counts.count(countTables.pending, key) > nearlyFullQueue * maxPendingOf(this.#capacity),
+    })
   }
 
   setCapacity(capacity: IngressCapacity): void {

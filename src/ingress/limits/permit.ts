@@ -78,16 +78,10 @@ export class Permit implements Holder {
     return this.takeFixed('', this.sourceKey ^ port, max, 'max-requests-per-source')
   }
 
-  /**
-   * Counts the request or connection against its upstream. `max` is the fixed limit `max-requests`.
-   */
-  takeTarget(target: LoadTarget, max?: number): RefusalReason | null {
-    const { counts } = this.#load
+  /** Counts the request or connection against its upstream. */
+  takeTarget(target: LoadTarget): RefusalReason | null {
     this.#releaseTarget()
-    if (max === undefined) counts.add(countTables.targets, target.countKey, 1)
-    else if (!counts.tryIncrement(countTables.targets, target.countKey, max)) {
-      return this.#refuse('max-requests')
-    }
+    this.#load.counts.add(countTables.targets, target.countKey, 1)
     this.#target = target
     return this.#refuse(this.#load.checkTarget(this, target))
   }

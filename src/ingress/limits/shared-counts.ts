@@ -25,6 +25,10 @@ export const countTables = {
   windows: 8,
   /** The pending requests of each service. */
   pending: 9,
+  /** The requests of each service that count against `mesh.max-requests`. */
+  active: 10,
+  /** For each service, how urgently a thread waits for that limit; see `RequestLimiter`. */
+  precedence: 11,
 } as const
 
 /** One of `countTables`. */
@@ -131,6 +135,13 @@ export class SharedCounts {
     return min
   }
 
+  /** Returns the largest part that a thread has of a key's count. */
+  largestPart(table: CountTable, key: number): number {
+    let min = this.max(cellOf(table, 0, key))
+    for (let row = 1; row < 3; row++) min = Math.min(min, this.max(cellOf(table, row, key)))
+    return min
+  }
+
   /** Adds to an exact total, with a memory barrier. */
   addToTotal(cell: number, delta: number): void {
     Atomics.add(this.#own, cell, delta)
@@ -143,7 +154,9 @@ export class SharedCounts {
 
   /** Returns the largest part that a thread has of a total. */
   max(cell: number): number {
-    return Math.max(...this.#all.map((cells) => Atomics.load(cells, cell)))
+    let max = 0
+    for (const cells of this.#all) max = Math.max(max, Atomics.load(cells, cell))
+    return max
   }
 
   total(cell: number): number {

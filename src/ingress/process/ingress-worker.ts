@@ -393,6 +393,7 @@ export class IngressWorker {
     const { loop, clock, counts, capacity } = this.#deps
     return new NodeLoad(counts, capacity, {
       clock,
+      defer: (action) => loop.defer(action),
       countSockets: () => loop.openSockets + localDialer.openFlows,
       countStreamsTo: (node) => this.#tunnelPool.linkTo(node)?.openStreams ?? 0,
       maxStreams: { perThread: maxLinkStreams, perNode: maxStreamsPerPeer },

@@ -6,6 +6,12 @@ import type { ClientStream, DialFailure, DialHandler } from '#platform/io/byte-s
 import type { Address } from '#platform/io/loop.ts'
 import type { Endpoint, UpstreamControl } from '#wire/tables/route-table.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
+import {
+  maxLimitWaitMs,
+  type LimitedRequest,
+  type LimitPermit,
+  type RequestPriority,
+} from '../limits/request-limiter.ts'
 import { CanaryAttempt, type AttemptOwner, type SplitStats } from '../stats/canary-attempt.ts'
 import type { ServiceLoadStats } from '../stats/control-stats.ts'
 import { isDialTimeout } from './connect-timeout.ts'
@@ -22,6 +28,7 @@ import { maxWaitMs, shortWaitMs } from './wait-period.ts'
  *   another service, the handler resolves its route again.
  * - `no-task`: no task became eligible in time.
  * - `still-starting`: a sleeping service did not wake in time, or a service has too many pending requests.
+ * - `overloaded`: the request has waited in vain above `mesh.max-requests`.
  * - `connect`: the tasks that were tried did not accept.
  * - `timed-out`: a task did not answer its dial, and no other task accepted.
  * - `exhausted`: this node is out of descriptors, ports or memory.
@@ -31,6 +38,7 @@ export type ConnectFailure =
   | 'no-service'
   | 'no-task'
   | 'still-starting'
+  | 'overloaded'
   | 'connect'
   | 'timed-out'
   | 'exhausted'
@@ -61,7 +69,10 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
 export interface ConnectorDeps {
   readonly clock: Clock
   readonly routes: RouteIndex
-  readonly load: Pick<NodeLoad, 'takePending' | 'releasePending'>
+  readonly load: Pick<
+    NodeLoad,
+    'takePending' | 'releasePending' | 'requestLimiter' | 'recordRefusal'
+  >
 }
 
 type ClientAddresses = Pick<ClientStream, 'remoteAddress' | 'localAddress'>
@@ -75,12 +86,12 @@ const unusedAddress: Address = { host: '0.0.0.0', port: 0 }
 /**
  * Obtains an upstream connection for a TCP connection, a UDP flow or an HTTP request. It picks a host,
  * dials it, tries other hosts after a failure, and waits among the `PendingRequests` if none is
- * eligible.
+ * eligible, or while its service is at `mesh.max-requests`.
  *
  * The handler may be called before `connect` returns. A connector can be used again after `close`,
  * and does not allocate if the first host has a pooled connection.
  */
-export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
+export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, LimitedRequest {
   setIndex = 0
   /** The host that is being dialled or is connected. */
   endpoint: Endpoint | null = null
@@ -98,6 +109,10 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
   retryMs = 0
   /** How long the client has been a pending request since `connect`, not counting a current wait. */
   waitedMs = 0
+  /** The client's priority above `mesh.max-requests`. Null if that limit does not apply to the client. */
+  priority: RequestPriority | null = null
+  /** Null unless the client counts against that limit. The owner may take it over, or release it early. */
+  limitPermit: LimitPermit | null = null
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
@@ -125,6 +140,8 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
   #sinceMs: number | null = null
   /** Where the client is a pending request, or null. */
   #queuedIn: { readonly upstream: Upstream; readonly serviceId: string } | null = null
+  /** Since when the client has waited above the limit while a task serves, or null. */
+  #limitedSinceMs: number | null = null
   #mayWait = false
   #cancelDial: CancelDial | null = null
 
@@ -153,6 +170,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     this.waitedMs = 0
     this.#splitStats = null
     this.#endLoad()
+    this.#endLimit()
     const { control } = route.upstream
     if (control !== undefined) this.#applyControl(control, route, balancer)
     if (failedTask !== undefined) this.#exclude(failedTask, true)
@@ -182,6 +200,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     this.attempt?.abandon()
     this.#releaseHost()
     this.#endLoad()
+    this.#endLimit()
   }
 
   // Called by the dialer.
@@ -238,6 +257,10 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     this.#fail(this.#failure)
   }
 
+  refuse(): void {
+    this.#fail('overloaded')
+  }
+
   /** The address of a dead container is silent, so its dial would last until the connect timeout. */
   checkDial(): void {
     if (this.#cancelDial === null) return
@@ -247,7 +270,10 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
   }
 
   #applyControl(control: UpstreamControl, route: Route, balancer: LoadBalancer): void {
-    const { routes, clock } = this.#deps
+    const { routes, clock, load } = this.#deps
+    if (control.maxRequests !== undefined && this.priority !== null) {
+      this.limitPermit = load.requestLimiter.createPermit(control.serviceId, this.priority, this)
+    }
     if (control.isMeasured === true && this.isTraffic) {
       this.#load = routes.controlStats.ofService(control.serviceId)
       this.#load.begin(this.#handler.isRequest === true)
@@ -274,12 +300,20 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     this.#load = null
   }
 
+  #endLimit(): void {
+    this.limitPermit?.release()
+    this.limitPermit = null
+  }
+
   #tryNextHost(): void {
     const route = this.#requireRoute()
     assert(this.#balancer !== null, 'connect is called first')
     const { upstream } = route
     this.isConnecting = true
     if (upstream.isRemoved) return this.#fail('no-service')
+    const max = upstream.control?.maxRequests ?? Infinity
+    if (this.limitPermit?.tryActivate(max) === false) return this.#waitForLimit(this.limitPermit)
+
     const excluded = this.#excluded ?? noTasks
     const endpoint = this.#balancer.pick(
       route,
@@ -356,36 +390,61 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     }
   }
 
+  /** Makes the client a pending request above `mesh.max-requests`. An outage has its own order and deadline. */
+  #waitForLimit(permit: LimitPermit): void {
+    const route = this.#requireRoute()
+    const isServed = route.upstream.readiness?.state === 'ready' && this.#balancer?.hasHost(route)
+    if (isServed !== true) return this.#waitForHost()
+
+    this.#limitedSinceMs ??= this.#deps.clock.monotonicMs()
+    this.#sinceMs ??= this.#limitedSinceMs
+    permit.wait()
+    this.#joinPending(route.upstream)
+  }
+
   /** Makes the client a pending request, or fails if waiting is hopeless or its time is up. */
   #waitForHost(): void {
-    const { clock, routes, load } = this.#deps
+    const { clock, routes } = this.#deps
     const { upstream } = this.#requireRoute()
-    const { control, serviceId } = upstream
+    const { control } = upstream
     const nowMs = clock.monotonicMs()
     const sinceMs = (this.#sinceMs ??= nowMs)
+
+    const wasLimited = this.#limitedSinceMs !== null
+    this.#limitedSinceMs = null
+    this.limitPermit?.release()
 
     // A task that took the request and closed without a response would probably do so again.
     if (this.#hasLostTask && this.#lastFailure === null) return this.#fail(this.#failure)
     if (control?.sleep?.isAsleep && this.isTraffic) routes.requestWake(control.serviceId)
 
-    const isNew = this.#queuedIn === null
-    if (isNew) {
+    if (this.#queuedIn === null || wasLimited) {
       const isExcepted = this.#hasLostTask || this.bucket === previewBucket
       this.#mayWait = !isExcepted && this.#lastFailure !== 'exhausted' && this.#handler.mayWait
       const isUnreported = upstream.readiness?.state === 'ready' || this.#hasSilentHost
-      if (this.#mayWait && isUnreported) upstream.waitPeriod.beginOutage(sinceMs)
+      const outageSinceMs = wasLimited ? nowMs : sinceMs
+      if (this.#mayWait && isUnreported) upstream.waitPeriod.beginOutage(outageSinceMs)
     }
     upstream.waitPeriod.onNoHost(nowMs)
     if (nowMs >= this.#deadlineOf(sinceMs)) return this.#fail(this.#failure)
-    if (!isNew) return
+    this.#joinPending(upstream)
+  }
 
-    if (!load.takePending(serviceId, this.#source)) return this.#fail('still-starting')
+  #joinPending(upstream: Upstream): void {
+    if (this.#queuedIn !== null) return
+    const { routes, load } = this.#deps
+    const { serviceId } = upstream
+    if (!load.takePending(serviceId, this.#source)) {
+      return this.#fail(this.#limitedSinceMs === null ? 'still-starting' : 'overloaded')
+    }
     this.#queuedIn = { upstream, serviceId }
     routes.pending.add(upstream, this)
   }
 
   /** Returns the monotonic time at which the client gives up. It moves when a new period begins. */
   #deadlineOf(sinceMs: number): number {
+    if (this.#limitedSinceMs !== null) return this.#limitedSinceMs + maxLimitWaitMs
+
     const { control, waitPeriod } = this.#requireRoute().upstream
     const ofRetry = sinceMs + this.retryMs
     if (control?.sleep !== undefined && this.#waitsForWake) {
@@ -411,6 +470,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
   }
 
   get #failure(): ConnectFailure {
+    if (this.#limitedSinceMs !== null && !this.#hasTimedOut) return 'overloaded'
     if (this.#lastFailure === 'exhausted') return 'exhausted'
     const isDown = this.#route?.upstream.waitPeriod.isDown === true
     if (this.#hasTimedOut && !isDown) return 'timed-out'
@@ -434,7 +494,9 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
   #fail(failure: ConnectFailure): void {
     const { waitPeriod, serviceId: ServiceID } = this.#requireRoute().upstream
     if (waitPeriod.isDown) this.#deps.routes.disruptions.add({ ServiceID, FailedRequests: 1 })
+    if (failure === 'overloaded') this.#deps.load.recordRefusal('max-requests', this.#source)
     this.#stopConnecting()
+    this.#endLimit()
     this.#handler.onConnectFailed(failure)
   }
 
@@ -451,6 +513,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest {
     this.isConnecting = false
     this.#queuedIn = null
     this.#sinceMs = null
+    this.#limitedSinceMs = null
     if (queuedIn === null || sinceMs === null) return
 
     const { clock, routes, load } = this.#deps

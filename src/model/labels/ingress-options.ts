@@ -1,7 +1,7 @@
 import { canonicalIp, isBindableIp, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { UpstreamConnections } from '../edge/route-model.ts'
 import { parseByteSize } from '../formats/units.ts'
-import { describeValues, parseDuration, type LabelRow } from './label-row.ts'
+import { describeValues, parseDuration, positiveCount, type LabelRow } from './label-row.ts'
 
 /**
  * The options of one published port, set by the labels `mesh.ingress.<published>.<option>`.
@@ -56,8 +56,6 @@ export interface IngressOptions {
    * for no limit.
    */
   readonly maxConnectionsPerSource: number | null
-  /** The limit of concurrent requests to the upstream on one node. Absent: no fixed limit. */
-  readonly maxRequests?: number
   /** The limit of concurrent requests of one source at the port, over all its connections. */
   readonly maxRequestsPerSource?: number
   /**
@@ -155,12 +153,6 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       description: 'The same limit for one IPv4 address or one IPv6 /64',
       defaultValue: 'none',
       ...countOption((maxConnectionsPerSource) => ({ maxConnectionsPerSource })),
-    },
-    'max-requests': {
-      description: "Maximum requests in progress to a service's port on each node",
-      defaultValue: 'none',
-      ...countOption((maxRequests) => ({ maxRequests })),
-      ...needsHttp,
     },
     'max-requests-per-source': {
       description: 'Maximum requests in progress of one IPv4 address or one IPv6 /64',
@@ -310,11 +302,12 @@ function listOption(
 }
 
 function countOption(toOptions: (count: number) => Partial<IngressOptions>): OptionParser {
-  const maxCount = 1_000_000
   return orNone({
-    parse: (value) =>
-      /^[1-9]\d{0,6}$/.test(value) && Number(value) <= maxCount ? toOptions(Number(value)) : null,
-    values: `a number from 1 to ${maxCount}`,
+    parse(value) {
+      const count = positiveCount.parse(value)
+      return count === null ? null : toOptions(count)
+    },
+    values: positiveCount.values,
   })
 }
 

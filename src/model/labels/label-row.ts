@@ -106,3 +106,12 @@ export function parseDuration(
   const ms = parseGoDuration(text, { allowDays: true })
   return ms !== null && ms >= minMs && ms <= maxMs ? Math.min(ms, maxDurationMs) : null
 }
+
+const maxCount = 1_000_000
+
+/** The values and the parser of a limit that counts connections or requests. */
+export const positiveCount = {
+  values: `a number from 1 to ${maxCount}`,
+  parse: (text: string): number | null =>
+    /^[1-9]\d{0,6}$/.test(text) && Number(text) <= maxCount ? Number(text) : null,
+}

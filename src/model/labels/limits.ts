@@ -7,6 +7,7 @@ import {
 } from './ingress-options.ts'
 import { closestMatch } from '../formats/did-you-mean.ts'
 import { explainMalformed, type LabelValues } from './label-row.ts'
+import { serviceLabels } from './service-labels.ts'
 
 /** The edge's timeouts and limits: values such as `10m`, by the names of `limitRows`. */
 export type EdgeLimits = Readonly<Record<string, string>>
@@ -32,6 +33,11 @@ const defaultOptions: IngressOptions = {
 export function findLimitError(name: string, value: string): string | null {
   const row = limitRows.get(name)
   if (row === undefined) {
+    const label = `mesh.${name}`
+    if (label in serviceLabels) {
+      return `the edge has no limit ${name}; set the label ${label} on a service`
+    }
+
     const closest = closestMatch(name.slice(0, 64), [...limitRows.keys()])
     return `the edge has no limit ${name}; did you mean ${closest}?`
   }

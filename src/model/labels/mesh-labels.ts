@@ -52,6 +52,8 @@ export interface MeshLabels {
   readonly prefersLocal: boolean
   /** The NAME of `mesh.prefer=node.labels.NAME`: a node prefers the tasks of its own site. */
   readonly siteLabel: string | null
+  /** `mesh.max-requests`: how many HTTP requests each node sends at a time, or null for no limit. */
+  readonly maxRequests: number | null
   readonly traffic: TrafficSettings
   /** The invalid labels. The API rejects a spec that has any. */
   readonly problems: readonly LabelProblem[]
@@ -110,6 +112,7 @@ export function parseMeshLabels(labels: LabelValues): MeshLabels {
     listsUnhealthyTasks: readLabel(labels, 'mesh.discovery') === 'started',
     prefersLocal: prefer === 'local',
     siteLabel: typeof prefer === 'string' ? null : prefer.nodeLabel,
+    maxRequests: readLabel(labels, 'mesh.max-requests'),
     traffic: trafficSettingsOf(labels),
     problems: findProblems(labels, ingress),
   }
@@ -165,6 +168,9 @@ const quote = ({ isSecret }: LabelRow, label: string, value: string): string =>
 
 /** Returns the error message for an unknown label, with the closest valid label. */
 export function describeUnknown(label: string): string {
+  const ofService = `mesh.${splitPortLabel(label)?.option}`
+  if (labelTable.has(ofService)) return `${label}: unknown; did you mean ${ofService}?`
+
   const port = portDigits.exec(label)?.[0] ?? '<published port>'
   const prefix = label.startsWith('mesh.ingress.') ? 'mesh.ingress.' : ''
   const valid = [...labelTable.keys()]

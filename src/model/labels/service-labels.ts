@@ -3,7 +3,14 @@ import { parseMeshRoutes, routeLabel, type MeshRoute } from '../edge/read/mesh-r
 import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownership.ts'
 import { callersLabel, callersRow, type CallerName } from './callers-label.ts'
 import { httpLabel, httpRow } from './http-label.ts'
-import { oneOf, parseDuration, parseList, readerOf, trueOrFalse } from './label-row.ts'
+import {
+  oneOf,
+  parseDuration,
+  parseList,
+  positiveCount,
+  readerOf,
+  trueOrFalse,
+} from './label-row.ts'
 import type { LabelReader, LabelRows, LabelValues } from './label-row.ts'
 
 /**
@@ -40,6 +47,7 @@ interface ServiceLabelValues {
   readonly 'mesh.discovery': 'healthy' | 'started'
   readonly 'mesh.callers': readonly CallerName[]
   readonly 'mesh.http': readonly number[]
+  readonly 'mesh.max-requests': number
   readonly 'mesh.ignore-bypass': readonly string[]
   readonly 'mesh.prefer': 'any' | 'local' | { readonly nodeLabel: string }
   readonly 'mesh.route': readonly MeshRoute[]
@@ -86,6 +94,12 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [callersLabel]: callersRow,
   [httpLabel]: httpRow,
+  'mesh.max-requests': {
+    section: 'Services',
+    description:
+      'How many HTTP requests each node sends to the service at a time. Others wait for up to 10s, returning visitors first. Default: no limit.',
+    ...positiveCount,
+  },
   [ignoreBypassLabel]: {
     section: 'Services',
     description:

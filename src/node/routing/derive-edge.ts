@@ -242,7 +242,7 @@ export class EdgeDeriver {
 }
 
 /**
- * Returns the traffic control (canary, sleep, scaling) of an upstream. Of several services behind
+ * Returns the traffic control (canary, sleep, scaling, limit) of an upstream. Of several services behind
  * one upstream, the first with a control has it, but any may have the canary.
  */
 function controlOfMembers(

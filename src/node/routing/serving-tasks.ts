@@ -152,7 +152,7 @@ export function taskGroupsOf(
 
 /**
  * Returns the field `control` for the upstreams of a service: its canary split, its sleep settings,
- * and whether it is measured. Empty if it needs none.
+ * its limit of requests, and whether it is measured. Empty if it needs none.
  */
 export function controlOf(
   catalog: CatalogReader,
@@ -162,7 +162,8 @@ export function controlOf(
   const state = trafficStateOf(catalog, serviceId)
   const { Canary } = state
   const { sleep, scale } = service?.mesh.traffic ?? {}
-  if (service === undefined || !(Canary || sleep || scale)) return {}
+  const maxRequests = service?.mesh.maxRequests
+  if (service === undefined || !(Canary || sleep || scale || maxRequests)) return {}
 
   const control: UpstreamControl = {
     serviceId,
@@ -174,6 +175,7 @@ export function controlOf(
       },
     }),
     ...((sleep || scale) && { isMeasured: true }),
+    ...(maxRequests && { maxRequests }),
     ...(sleep &&
       maySleep(service) && {
         sleep: {

@@ -95,13 +95,15 @@ export const internalUpstreamKey = ({
   port,
 }: Pick<EdgeUpstreamConfig, 'serviceId' | 'port'>): string => `${serviceId}/internal/${port}`
 
-/** How the orchestrator acts on the traffic of an upstream. Most upstreams have none. */
+/** How meshd acts on the traffic of an upstream's service. Most upstreams have none. */
 export interface UpstreamControl {
   readonly serviceId: string
   readonly split?: TrafficSplit
   /** Its requests and connections are counted as the load of the service. */
   readonly isMeasured?: boolean
   readonly sleep?: UpstreamSleep
+  /** `mesh.max-requests`: the limit of this node's HTTP requests at the service, over all its upstreams. */
+  readonly maxRequests?: number
 }
 
 /** The upstream of a service with `mesh.sleep`. Without endpoints, its clients wake the service. */
@@ -156,7 +158,7 @@ export interface ClosedTargets {
 /** The options that apply once a route is chosen. */
 export type RouteOptions = Pick<
   IngressOptions,
-  'balance' | 'prefer' | 'responseTimeoutMs' | 'maxBodyBytes' | 'maxRequests'
+  'balance' | 'prefer' | 'responseTimeoutMs' | 'maxBodyBytes'
 >
 
 /** The options for connections to the tasks of an upstream. */

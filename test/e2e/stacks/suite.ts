@@ -4,6 +4,7 @@ import { buildScenarios } from './build-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { imageVolumes } from './image-volume-scenario.ts'
+import { limitedRequests } from './limit-scenario.ts'
 import { movedProject } from './moved-project-scenario.ts'
 import { brokenReleases } from './release-scenario.ts'
 import { restartsWait } from './restart-scenario.ts'
@@ -30,6 +31,7 @@ export const stackSuite: ScenarioSuite = {
     ...secretScenarios,
     ...socketScenarios,
     imageVolumes,
+    limitedRequests,
   ],
   exclusive: [
     ...databaseScenarios,

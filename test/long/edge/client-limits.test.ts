@@ -165,18 +165,13 @@ function residentMib(field: 'VmRSS' | 'VmHWM'): number {
   return Number(new RegExp(`${field}:\\s+(\\d+)`).exec(status)?.[1]) / 1024
 }
 
-test("with limits of 10, a source's eleventh request and a service's are refused", async () => {
+test("with a limit of 10, a source's eleventh request is refused", async () => {
   await route({ maxRequestsPerSource: 10 })
   assert.deepEqual(await holdStreams(heavy, 11, 1), [429])
   await assertServed()
   assert.deepEqual(await holdStreams(proxy, 1, 11, { 'x-forwarded-for': '192.0.2.1' }), [429])
   assert.equal(await statusOf(proxy, { 'x-forwarded-for': '192.0.2.2' }), 200)
-  await route({ maxRequests: 30 })
-  assert.deepEqual(await holdStreams(heavy, 1, 11), [503])
-  assert.equal(await statusOf(light, { host: 'b.test' }), 200)
-  await eventually(() => {
-    assert.deepEqual([refusals('max-requests-per-source'), refusals('max-requests')], [2, 1])
-  })
+  await eventually(() => assert.equal(refusals('max-requests-per-source'), 2))
 })
 
 test('200 MB of heads from one source add less than 80 MiB with max-header-memory 8m', async (t) => {

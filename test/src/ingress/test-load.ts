@@ -18,6 +18,7 @@ export const testLoad = (
 ): NodeLoad =>
   new NodeLoad(counts, capacity, {
     clock: systemClock,
+    defer: queueMicrotask,
     countSockets: () => 0,
     countStreamsTo: () => 0,
     maxStreams: { perThread: 8192, perNode: 16_384 },

@@ -1,8 +1,13 @@
 import type { Permit } from '../../limits/permit.ts'
-import type { Listener } from '../../upstream/route-index.ts'
+import type { RequestPriority } from '../../limits/request-limiter.ts'
+import type { EdgeFilter } from '../../router/edge-filter.ts'
+import type { Listener, RequestListener } from '../../upstream/route-index.ts'
+import { ascii } from '../message/char-classes.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
 import { refusalReplyOf, type LocalReply } from '../message/local-reply.ts'
-import type { RequestHead } from '../message/message.ts'
+import { indexOfField, type RequestHead } from '../message/message.ts'
+
+const identityNames = ['cookie', 'authorization'].map(ascii)
 
 /**
  * Counts a new request against its client, before it is routed. Returns the reply if a limit
@@ -25,6 +30,26 @@ export function admitRequest(
       permit.takeRequest() ??
       permit.takeHead(sizeOf(head), options.maxHeadMemoryBytes),
   )
+}
+
+/**
+ * Returns the priority of a request above `mesh.max-requests`, or null if that limit does not apply. A
+ * subrequest or a call between services is a part of a request that was admitted already, and could
+ * otherwise wait for that very request. A WebSocket is rarely served by the workers that the limit protects.
+ *
+ * @param edge - The request's filter, or null on a published port.
+ */
+export function priorityOf(
+  { fields, upgrade }: RequestHead,
+  { port, route }: RequestListener,
+  edge: Pick<EdgeFilter, 'userName' | 'isOwnProbe'> | null,
+): RequestPriority | null {
+  if (port === 0 || route.upstream.isInternal || upgrade !== '') return null
+
+  // A login of the edge may have removed the credentials.
+  const isKnownToEdge = edge !== null && (edge.userName !== '' || edge.isOwnProbe)
+  const hasIdentity = identityNames.some((name) => indexOfField(fields, name) >= 0)
+  return isKnownToEdge || hasIdentity ? 'returning' : 'new'
 }
 
 /** Returns the size of a request head in bytes, from the method to the end of the last field. */

@@ -43,6 +43,9 @@ export class ErrorReporter {
     failure: ConnectFailure,
     task: string | undefined,
   ): void {
+    // The log has the refusal already.
+    if (failure === 'overloaded') return
+
     const dial = this.failedDial
     if (dial !== null) this.logGatewayError(upstream, reply, `connect: ${dial.cause}`, dial.task)
     else if (failure === 'reset') this.logGatewayError(upstream, reply, this.resetDetail, task)

@@ -55,7 +55,8 @@ import type {
   StreamResetReason,
   UpstreamStream,
 } from '../message/streams.ts'
-import { admitRequest } from './admission.ts'
+import { AbandonedRequest } from './abandoned-request.ts'
+import { admitRequest, priorityOf } from './admission.ts'
 import { AssetRepeat, isAssetRequest, type AssetRepeatHandler } from './asset-repeat.ts'
 import type { ConnectionPool } from './connection-pool.ts'
 import { ErrorReporter } from './error-reporter.ts'
@@ -211,13 +212,13 @@ export class Exchange
   /** Sends a request to the upstream of its route, unless it must be rejected. */
   #forward(head: RequestHead, request: EdgeRequest | null): void {
     const maxBodyBytes = request?.maxBodyBytes ?? null
-    const { maxBodyBytes: max, maxRequests } = this.#route.options
+    const { maxBodyBytes: max } = this.#route.options
     this.#maxBodyBytes = max === null ? maxBodyBytes : Math.min(max, maxBodyBytes ?? max)
     // A service may call itself with the headers of the request that it serves.
     const via = this.#route.upstream.isInternal ? null : this.#upstream.via
     const rejection =
       rejectionOf(head, via, this.#maxBodyBytes) ??
-      refusalReplyOf(this.permit.takeTarget(this.#route.upstream, maxRequests))
+      refusalReplyOf(this.permit.takeTarget(this.#route.upstream))
     if (rejection !== null) return this.#reject(rejection)
 
     const { control } = this.#route.upstream
@@ -226,6 +227,9 @@ export class Exchange
     const asleepReply = control?.sleep ? asleepReplyOf(head, control.sleep) : null
     this.#outcome = control?.split ? new OutcomeReader(head, this.#connector) : null
     this.#connector.isTraffic = asleepReply === null
+    this.#connector.priority = control?.maxRequests
+      ? priorityOf(head, this.#listener, this.#edge)
+      : null
     if (asleepReply !== null && control?.sleep?.isAsleep) return this.#sendLocalReply(asleepReply)
 
     if (request?.buffering) this.#buffer(request, request.buffering)
@@ -331,7 +335,7 @@ export class Exchange
   abort(kind: FailureKind): void {
     this.#edge?.cancel()
     if (this.#head === null && this.#upload === null) return
-    this.#stream?.reset()
+    if (kind !== 'client-gone' || !this.#abandon()) this.#stream?.reset()
     this.#host?.outlierDetector.recordCancel()
     if (kind === 'answer-timeout' && this.#host !== null) this.#recordLoss(this.#host)
     this.#recordFailure(kind)
@@ -744,8 +748,7 @@ export class Exchange
   /** Pools the connection of a finished request, or closes it. A private one is kept only for a login. */
   #releaseStream(stream: UpstreamStream): void {
     const pool = this.#requirePool()
-    const isSent = this.#downstream.requestBody.isDone && this.#upload?.isSent !== false
-    const isReusable = stream.isReusable && isSent
+    const isReusable = stream.isReusable && this.#isSent
     const isDraining = this.#context.isDraining || this.#requireHost().isDraining
     if (isReusable && !isDraining && (this.#isBound || !pool.isPrivate)) {
       pool.release(stream, this.#context.nowMs(), this.#route.upstream.options.connections)
@@ -847,6 +850,23 @@ export class Exchange
     this.#connector.reconnect(allowsSameHost)
   }
 
+  /** Lets a limited request outlive its client if the task is working on it. Returns whether it does. */
+  #abandon(): boolean {
+    const stream = this.#stream
+    const permit = this.#connector.limitPermit
+    if (permit === null || stream?.hasResponseBegun !== false || !this.#isSent) return false
+
+    const { responseTimeoutMs } = this.#route.options
+    stream.setHandler(new AbandonedRequest(stream, permit, responseTimeoutMs, this.#context.deps))
+    this.#connector.limitPermit = null
+    return true
+  }
+
+  /** Whether the whole request body has gone to the task. */
+  get #isSent(): boolean {
+    return this.#downstream.requestBody.isDone && this.#upload?.isSent !== false
+  }
+
   /** Ends a request that has no open upstream stream and no response with a local reply. */
   #reject(reply: LocalReply): void {
     this.#recordFailure(reply.kind)
@@ -915,6 +935,7 @@ export class Exchange
     this.#hasResponded = true
     this.#head?.discard()
     this.permit.releaseHead()
+    this.#connector.limitPermit?.release()
     this.#recordHostResponse(status)
     this.#record.recordStatus(status)
     this.trace?.respond(status)

@@ -28,7 +28,7 @@ export const ticksPerTimeout = 4
  * set. Without them, every abandoned long poll or event stream would hold two sockets for as long
  * as its task stays silent.
  */
-const halfClosedHeadMs = 60_000
+export const halfClosedHeadMs = 60_000
 const halfClosedBodyMs = 15_000
 
 /** Counts the timeout checks of a request since its last progress. */

@@ -77,6 +77,10 @@ class UpstreamConnection implements UpstreamStream, StreamHandler {
     this.#output.queueHead(head)
   }
 
+  setHandler(handler: ResponseHandler): void {
+    this.#handler = handler
+  }
+
   sendData(slab: Slab, body: BodyData): boolean {
     return this.#output.sendData(slab, body)
   }

@@ -76,6 +76,10 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
     if (this.#requestBody.isDone) this.writeEnd(null)
   }
 
+  setHandler(handler: ResponseHandler): void {
+    this.#handler = handler
+  }
+
   sendData(slab: Slab, { ranges, trailer }: BodyData): boolean {
     const { loop } = this.session
     const bytes = loop.bytesOf(slab)

@@ -85,7 +85,7 @@ const noHeadMemory = retryLater(429, 'bad-request', 'too many large request head
 /** Returns the reply to a request that a limit has refused, or null if none has. */
 export function refusalReplyOf(reason: RefusalReason | null): LocalReply | null {
   if (reason === null) return null
-  if (reason === 'max-requests' || reason === 'upstream-share') return busyUpstream
+  if (reason === 'upstream-share') return busyUpstream
   return reason === 'header-memory' ? noHeadMemory : busySource
 }
 
@@ -94,6 +94,7 @@ export const connectFailureReplies: Readonly<Record<ConnectFailure, LocalReply>>
   'no-service': localReplies.noService,
   'no-task': localReplies.noTask,
   'still-starting': retryLater(503, 'no-task', 'this service is still starting'),
+  overloaded: busyUpstream,
   connect: localReplies.connectFailed,
   'timed-out': reply(504, 'connect', 'the server did not accept a connection in time'),
   exhausted: localReplies.exhausted,

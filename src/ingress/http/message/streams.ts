@@ -157,6 +157,8 @@ export interface UpstreamStream {
   readonly ackedBytes: number
   /** Starts a request. The head is sent with the first data, or by `flush`. */
   sendHead(head: EncodedHead, maxResponseHeadBytes: number, handler: ResponseHandler): void
+  /** Gives the rest of the response to another handler. */
+  setHandler(handler: ResponseHandler): void
   /**
    * Sends a part of the request body, and takes ownership of the slab. If it returns false, pause
    * the source until `onUpstreamDrained`.

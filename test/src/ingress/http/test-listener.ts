@@ -105,7 +105,7 @@ export class TestHttpListener {
         clock,
         random: systemRandom,
         accessLog: this.#accessLog,
-        load: testLoad(),
+        load: testLoad(undefined, undefined, { clock, defer: (action) => loop.defer(action) }),
         onGatewayError: ({ status, detail }) => this.gatewayErrors.push(`${status} ${detail}`),
         buckets: new BucketTable(BucketTable.allocateMemory(1)),
         onRouteError: () => {},

@@ -69,13 +69,6 @@ test('max-requests-per-source counts HTTP/2 streams and HTTP/1.1 requests togeth
   assert.equal(await send(heavy), 200)
 })
 
-test('max-requests refuses requests for one upstream only', async (t) => {
-  const { send, drain } = await openEdge(t, { maxRequests: 1 })
-  assert.deepEqual([await send(heavy), await send(light), await send(heavy, toB)], [200, 503, 200])
-  await drain()
-  assert.equal(await send(light), 200)
-})
-
 test('inflightreq counts a request until its response has ended', async (t) => {
   const limit = { kind: 'in-flight', id: 'm', amount: 1, source: { kind: 'ip' } } as const
   const { send, drain } = await openEdge(t, {}, [limit])

@@ -168,7 +168,8 @@ const withFixedLimits: Take = (permit) =>
   permit.takeRequestOfSource(80, 10) ??
   permit.takeRequest() ??
   permit.takeHead(10_000, undefined) ??
-  permit.takeTarget(site(1), 15)
+  permit.takeTarget(site(1)) ??
+  permit.takeFixed('site', 0, 15, 'inflightreq')
 
 test('fixed limits hold across threads, and a release frees all that a permit holds', () => {
   const [one, two] = twoThreads()
@@ -178,7 +179,7 @@ test('fixed limits hold across threads, and a release frees all that a permit ho
     results.map((result) => [result.permits.length, result.refusal]),
     [
       [6, 'max-requests-per-source'],
-      [5, 'max-requests'],
+      [5, 'inflightreq'],
     ],
   )
   for (const permit of [...permits, ...results.flatMap((result) => result.permits)]) {

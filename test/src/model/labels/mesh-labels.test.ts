@@ -70,6 +70,7 @@ test('ignores labels without the mesh prefix', () => {
     traffic: { canary: null, sleep: null, scale: null, rebalances: null },
     isStopped: false,
     listsUnhealthyTasks: false,
+    maxRequests: null,
     prefersLocal: false,
     siteLabel: null,
     problems: [],
@@ -121,6 +122,8 @@ const invalid = [
   ['mesh.ingress.80.max-connections', '0', 'malformed', 'a number from 1'],
   ['mesh.ingress.80.max-connections', '1e3', 'malformed', 'a number from 1'],
   ['mesh.ingress.80.max-connection', '5', 'unknown', 'mesh.ingress.80.max-connections?'],
+  ['mesh.ingress.80.max-requests', '5', 'unknown', 'did you mean mesh.max-requests?'],
+  ['mesh.max-requests', '0', 'malformed', 'a number from 1'],
 ] as const
 
 for (const [label, value, kind, fragment] of invalid) {

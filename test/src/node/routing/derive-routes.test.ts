@@ -281,3 +281,15 @@ test('keeps a published port closed on a node that joined with it as its data pa
   fake.addNode('n1')
   assert.match(routes(fake).listeners[0]?.error ?? '', /data path port of this node/)
 })
+
+test("passes mesh.max-requests on, and serves a port that has 1.1's label without a limit", () => {
+  const fake = createCluster()
+  fake.storeUncheckedSpec('web', { Labels: { 'mesh.max-requests': '4' } })
+  assert.equal(routes(fake).listeners[0]?.control?.maxRequests, 4)
+
+  const Labels = { 'mesh.ingress.8080.protocol': 'http', 'mesh.ingress.8080.max-requests': '4' }
+  fake.storeUncheckedSpec('web', { Labels })
+  const { error, control, options } = routes(fake).listeners[0] ?? assert.fail()
+  assert.deepEqual([error, control, options.protocol], [undefined, undefined, 'http'])
+  assert.equal(endpoints(fake).length, 3)
+})
