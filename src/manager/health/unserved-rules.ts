@@ -14,6 +14,7 @@ import { isClosedRouter } from '#model/edge/link/linked-router.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { parseHttpUrl } from '#model/edge/http-url.ts'
 import { backendIdOf, type EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
+import { maxRequestsLabel } from '#model/labels/service-labels.ts'
 import { nodesOf } from '#model/node.ts'
 import { taskRecordOf, type BackendVerdicts, type ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/formats/port-list.ts'
@@ -158,7 +159,7 @@ function failingBackendsOf(view: ClusterView, kind?: 'port' | 'route'): FailingB
       ...backend,
       nodes: listOf(namesOf(agreeing.map(({ node }) => node))),
       logins: listOf(loginServersOf(edge, id)),
-      isLimited: serviceById(view.catalog, id)?.labels[maxRequestsLabel] !== undefined,
+      isLimited: Boolean(serviceById(view.catalog, id)?.mesh.maxRequests),
     })
     const untilMs = Math.max(...witnesses.map((witness) => witness.untilMs))
     return {
@@ -175,8 +176,6 @@ function failingBackendsOf(view: ClusterView, kind?: 'port' | 'route'): FailingB
     }
   })
 }
-
-const maxRequestsLabel = 'mesh.max-requests'
 
 /** What the text about a failing backend is made of. */
 interface BackendFacts {

@@ -28,6 +28,9 @@ export const stoppedLabel = 'mesh.stopped'
 /** The label that names the unguarded ways to a service that are open on purpose. */
 export const ignoreBypassLabel = 'mesh.ignore-bypass'
 
+/** The label that limits the HTTP requests that each node sends to a service at a time. */
+export const maxRequestsLabel = 'mesh.max-requests'
+
 /** The label that limits the time of a job's run. */
 export const jobTimeoutLabel = 'mesh.job.timeout'
 
@@ -94,7 +97,7 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [callersLabel]: callersRow,
   [httpLabel]: httpRow,
-  'mesh.max-requests': {
+  [maxRequestsLabel]: {
     section: 'Services',
     description:
       'How many HTTP requests each node sends to the service at a time. Others wait for up to 10s, returning visitors first. Default: no limit.',
