@@ -217,6 +217,20 @@ test('a site whose clients keep leaving is reported with the command that limits
   await expectEvents(cluster, /^Resolved: /)
 })
 
+test('a site that has a limit already is not told to set one', async () => {
+  const cluster = new NotifiedCluster()
+  cluster.put('edge', edgeId, { ...defaultEdgeSettings, Enabled: true })
+  cluster.addService('web', { Labels: { 'mesh.route': 'a.test:80', 'mesh.max-requests': '4' } })
+  await cluster.run(10)
+  const ids = [cluster.service('web').id]
+  patchRecord(cluster, 'n2', { unansweredBackends: ids })
+  const finding = reportOf(cluster).Findings.find(({ Check }) => Check === 'routes')
+  assert.match(finding?.Remedy ?? '', /^it has mesh.max-requests already, .*tap web --summary/)
+
+  patchRecord(cluster, 'n2', { failingBackends: ids })
+  assert.match(problemsOf(cluster, 'routes'), /keep failing.* at its mesh.max-requests get 503$/)
+})
+
 test('failures that have paused on every node are a warning with their age', async () => {
   const cluster = new NotifiedCluster()
   cluster.addService('web')
