@@ -17,10 +17,10 @@ export const accessCheck: DoctorCheck = {
   findings: (examination) =>
     [unenforcedGuards, waysPastGuards, recentRefusals].flatMap((rule) => rule(examination)),
   summary({ view, calls }) {
-    if (calls !== undefined) return 'the ways to guarded ports, and refused calls'
+    if (calls !== undefined) return 'bypasses of passwords and other guards, and refused calls'
     return edgeSettingsOf(view.catalog) === null
       ? { skipped: 'the edge is disabled' }
-      : 'the ways to guarded ports'
+      : 'bypasses of passwords and other guards'
   },
   gaps: ({ calls }) =>
     (calls?.gaps ?? [])
@@ -36,14 +36,14 @@ function waysPastGuards({ view }: Examination): Finding[] {
   // The API refuses such a service, but its route can get the guard later.
   const internal = state.services.flatMap((service) => {
     const cause = findInternalBypass(service, ways)
-    const what = `service ${service.name}: other containers can pass as the edge`
+    const what = `service ${service.name}: other containers can impersonate the edge`
     return cause === null ? [] : { severity: 'error' as const, what, ...cause }
   })
 
   const warnings = findBypasses(ways, state.edge).map(({ destination, what, hint }) => ({
     severity: 'warning' as const,
     what: `${destination.kind} ${destination.name}: ${what}`,
-    hint: `${hint}; \`meshctl access\` lists all ways`,
+    hint: `${hint}; \`meshctl access\` lists who can reach what`,
   }))
   return [...internal, ...warnings].slice(0, maxFindings)
 }

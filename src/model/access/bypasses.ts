@@ -56,7 +56,7 @@ export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | nu
     [...Map.groupBy(own, findGuard)].map(([guard, group]) => ({
       destination,
       what: `${describeBypassers(group)} can reach it through ${listOf(group.map(({ address }) => address))}, without ${guard}`,
-      hint: `close or guard that way, or if it is open on purpose, set the label ${openLabelFor(destination, group)}`,
+      hint: `close this bypass, or if it is intended, set the label ${openLabelFor(destination, group)}`,
     })),
   )
 }

@@ -226,5 +226,7 @@ export function describeWayChange({ effect, way, lifted, lost }: WayChange): str
   if (former !== '' && former === guards) return `${text}, which now admits other clients`
   if (guards !== '' && kindsOf(way) === kindsOf(lifted)) return `${text}, in place of ${former}`
   const { router, service } = lifted.route.linked
-  return `${text}, without the ${former || 'refusal'} of route ${router.name} of ${describeOwner(service)}`
+  const route = `route ${router.name} of ${describeOwner(service)}`
+  if (former === '') return `${text}; until now, ${route} has answered these requests itself`
+  return `${text}, without the ${former} of ${route}`
 }

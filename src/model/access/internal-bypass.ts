@@ -1,4 +1,4 @@
-// Finds the ports of `mesh.http` on which any neighbour could pass as the edge.
+// Finds the ports of `mesh.http` on which any neighbour could impersonate the edge.
 import type { Cause } from '#mesh/base/mesh-error.ts'
 import { internalPortsOf } from '../cluster/internal-ports.ts'
 import { callersLabel } from '../labels/callers-label.ts'
@@ -31,7 +31,7 @@ export function findInternalBypass(
   )
   if (way === undefined) return null
   return {
-    why: `with ${httpLabel}, its neighbours reach port ${way.port} from the edge's address, without the ${describeGuards(way.guards)} of ${way.address}`,
+    why: `with ${httpLabel}, other containers on its networks reach port ${way.port} from the edge's address, without the ${describeGuards(way.guards)} of ${way.address}`,
     hint: `name the callers that you trust with ${callersLabel}, without * for that port`,
   }
 }

@@ -42,8 +42,8 @@ export function findSharedNetworks(ways: readonly AccessWay[]): { what: string; 
     // The names of a container's networks are data.
     const network = /^\w[\w.-]{0,127}$/.test(name) ? name : 'NETWORK'
     return {
-      what: `other applications on network ${network} can call ${listOf(own.map(({ destination }) => destination.name))} past the guards of the edge`,
-      hint: `the edge needs no shared network, so ${remedyFor(network, own)}; if it is open on purpose, add ${network} to the label ${ignoreBypassLabel}`,
+      what: `other applications on network ${network} can call ${listOf(own.map(({ destination }) => destination.name))} directly, and bypass the edge's guards`,
+      hint: `the edge needs no shared network, so ${remedyFor(network, own)}; if this is intended, add ${network} to the label ${ignoreBypassLabel}`,
     }
   })
 }

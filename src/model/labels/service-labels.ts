@@ -106,7 +106,7 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   [ignoreBypassLabel]: {
     section: 'Services',
     description:
-      'These unguarded ways to a guarded port are open on purpose, and get no warning. The label itself opens nothing.',
+      'These routes, ports and networks bypass a guard on purpose, and get no warning. The label itself opens nothing.',
     values: 'routers, sites of mesh.route, published ports or networks, separated by commas',
     parse: (text) => parseList(text, /^\S+$/),
   },

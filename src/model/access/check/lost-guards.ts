@@ -32,7 +32,7 @@ interface GuardLoss extends ServedDiff {
  *
  * @param openRouters - The routers after the change that `mesh.ignore-bypass` names.
  */
-export function findLiftedGuard(
+export function findRemovedGuard(
   diff: ServedDiff,
   openRouters: ReadonlySet<LinkedRouter>,
 ): ChangeRisk[] {
@@ -174,10 +174,10 @@ function risksOfLostGuards(
   const newLogin = added.find(isLogin)?.check
   const risks: ChangeRisk[] = []
 
-  const lifted = newLogin ? lost.filter((guard) => !isLogin(guard)) : lost
-  if (lifted.length > 0) {
-    const rest = added.length > 0 ? `; its new ${describeGuards(added)} admits other clients` : ''
-    const text = `the change lifts the ${describeGuards(lifted)} from ${subject}${rest}`
+  const removed = newLogin ? lost.filter((guard) => !isLogin(guard)) : lost
+  if (removed.length > 0) {
+    const rest = added.length > 0 ? `; the new ${describeGuards(added)} admits other clients` : ''
+    const text = `the change removes the ${describeGuards(removed)} from ${subject}${rest}`
     risks.push(changeRisk('guard', site, owners, text))
   }
 
@@ -186,7 +186,7 @@ function risksOfLostGuards(
     const place = server
       ? describeOwner(server)
       : `${parseHttpUrl(newLogin.url)?.host}, outside the cluster`
-    const text = `the change leads the login for ${subject} to another address, at ${place}`
+    const text = `the change sends the login requests for ${subject} to another address, at ${place}`
     risks.push(changeRisk('login', site, server ? [...owners, server] : owners, text))
   }
   return risks

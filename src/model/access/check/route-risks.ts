@@ -6,7 +6,7 @@ import { ownerKeyOf } from '../../edge/ownership.ts'
 import { hasAlternatives } from '../../edge/rule-overlap.ts'
 import { findBrokenRouters, findHiddenRouters, findUnservedSite } from './broken-routes.ts'
 import { findBorrowedGuards, findForeignNames } from './foreign-names.ts'
-import { findDroppedGuards, findLiftedGuard } from './lost-guards.ts'
+import { findDroppedGuards, findRemovedGuard } from './lost-guards.ts'
 import { findOpenPath } from './open-paths.ts'
 import { describeRoute, uncheckedRisk, uniqueRisks, type ChangeRisk } from '../risk.ts'
 import { diffRoutes, hasRoute, type ServedDiff } from './route-diff.ts'
@@ -32,7 +32,7 @@ export interface ChangeFindings {
   readonly warnings: readonly string[]
 }
 
-/** Finds the routes that a change would break, the sites that it would take, and the guards that it would lift. */
+/** Finds the routes that a change would break, the sites that it would take, and the guards that it would remove. */
 export function checkRoutes({
   before,
   after,
@@ -58,7 +58,7 @@ export function checkRoutes({
     ...findHiddenRouters(routers, after),
     ...(diffs ?? []).flatMap((diff) => findUnservedSite(diff, after)),
     ...served.flatMap((diff) => findTakenSite(diff, authors)),
-    ...[...served, ...hidden].flatMap((diff) => findLiftedGuard(diff, openRouters)),
+    ...[...served, ...hidden].flatMap((diff) => findRemovedGuard(diff, openRouters)),
     ...routers.flatMap(findDroppedGuards),
   ])
   const warnings = new Set([

@@ -113,7 +113,7 @@ function findNewReplicas({ from, to }: ServedDiff, site: string): SiteRival[] {
 
   const isKnown = (member: EdgeService): boolean =>
     former.some((it) => ownerNameOf(it) === ownerNameOf(member) || mayHaveSite(member, it))
-  const effect = `joins ${site}, and gets requests of`
+  const effect = `shares the requests for ${site} with`
   return membersOf(to).flatMap((service) => (isKnown(service) ? [] : { service, effect }))
 }
 

@@ -57,8 +57,9 @@ class GuardedPorts {
       if (isSameOwner(owner, user) || isSharedWith(owner, user)) continue
       const guard = (this.#guards ??= this.#indexGuards()).get(key)
       if (guard === undefined) continue
-      const remedy = owner === fileOwner ? 'define it in that file' : shareHintOf(owner, user)
-      return `the tasks of the guarded route ${guard.router.name} of ${describeOwner(guard.service)}; if that is intended, ${remedy}`
+      const remedy =
+        owner === fileOwner ? 'define it in the dynamic file' : shareHintOf(owner, user)
+      return `the tasks behind the guarded route ${guard.router.name} of ${describeOwner(guard.service)}; if that is intended, ${remedy}`
     }
     return undefined
   }

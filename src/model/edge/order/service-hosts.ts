@@ -118,7 +118,7 @@ const describeReservation = (
   container: LinkedRouter,
   { host, linked, service }: NamedHost,
 ): string =>
-  `${host.name} is a host of route ${linked.router.name} of ${describeOwner(linked.service)}; if the container is still needed there, ${shareHintOf(service, container.service)}`
+  `${host.name} is reserved by route ${linked.router.name} of ${describeOwner(linked.service)}; if the container is still needed there, ${shareHintOf(service, container.service)}`
 
 /**
  * Marks each router of a container that has the rule and priority of a service which shares with it. So a

@@ -81,7 +81,7 @@ test("Docker's clients get the warning with the service, and the doctor repeats 
   assert.match(findings[0]?.what ?? '', /^service one: anyone can reach it through port 8081/)
 })
 
-test('edge apply says that a file lifts a guard, and nothing if it changes nothing', async () => {
+test('edge apply says that a file removes a guard, and nothing if it changes nothing', async () => {
   await using api = await startApi()
   await run(api, 'edge enable')
   const apply = (middlewares: string[]) =>

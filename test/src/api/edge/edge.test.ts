@@ -210,7 +210,7 @@ test('the deploy, route ls and doctor say why a route to guarded tasks is closed
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
   await create(api, 'old', guardedSite)
-  const why = /would reach the tasks of the guarded route z of service old.*share-with=new/
+  const why = /would reach the tasks behind the guarded route z of service old.*share-with=new/
   const warnings = String(
     await create(api, 'new', { 'r.a.rule': 'Host(`b.test`)', 'r.a.service': 'old' }),
   )
@@ -364,7 +364,7 @@ const verifying = (name: string): string =>
 const requiring = (name: string, type = 'RequireAnyClientCert'): string =>
   `tls: { options: { ${name}: { clientAuth: { clientAuthType: ${type} } } } }`
 
-test('edge apply lifts the default requirement of a certificate only if that is accepted', async () => {
+test('edge apply removes the default requirement of a certificate only if that is accepted', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
   await succeeded(run(api, 'edge apply -', verifying('default')))
@@ -372,7 +372,7 @@ test('edge apply lifts the default requirement of a certificate only if that is 
 
   for (const file of ['http: {}', requiring('default'), requiring('default', 'NoClientCert')]) {
     const { code, err } = await run(api, 'edge apply -', file)
-    assert.match(err, /lifts the client certificate from a.test/)
+    assert.match(err, /removes the client certificate from a.test/)
     assert.equal(code, 4)
   }
   const opened = await succeeded(run(api, 'edge apply --accept guard:a.test:web -', 'http: {}'))

@@ -159,13 +159,16 @@ test('`access`, and not the doctor, names a login that other stacks get past, un
   }
   await api.call('POST', '/services/create', specOf('wiki_web', login))
   assert.doesNotMatch(findingsOf(api), /can call/)
-  assert.match(await errorOf(api, 'access wiki'), /can call wiki_web past.*network isolate proxy/)
+  assert.match(
+    await errorOf(api, 'access wiki'),
+    /can call wiki_web directly.*network isolate proxy/,
+  )
   await run(api, 'network isolate --accept calls:proxy proxy')
   assert.doesNotMatch(await errorOf(api, 'access'), /wiki_web/)
   await run(api, 'network isolate --allow *:81 proxy')
   assert.doesNotMatch(await errorOf(api, 'access'), /wiki_web/)
   await run(api, 'network isolate --allow *:80 proxy')
-  assert.match(await errorOf(api, 'access'), /can call wiki_web past.*replace \*:PORT/)
+  assert.match(await errorOf(api, 'access'), /can call wiki_web directly.*replace \*:PORT/)
 })
 
 test('a preview names the callers that are lost, also if others are added', async () => {

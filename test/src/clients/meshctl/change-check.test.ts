@@ -143,7 +143,7 @@ test('asks at a terminal, and takes no answer from a script', async () => {
   assert.equal((await answer('', true)).code, 4)
   const { out, err } = await succeeded(answer('y', true))
   assert.equal(out, 'a\n')
-  assert.equal(err.match(/warning: the change lifts the password from a.test/g)?.length, 1)
+  assert.equal(err.match(/warning: the change removes the password from a.test/g)?.length, 1)
 })
 
 test('an invalid label is an error, and no risk to accept', async () => {
@@ -177,7 +177,7 @@ test('edge apply --watch makes a risky change, and warns', async () => {
   const io = { interrupt: stop.signal, onOutput: () => stop.abort(), onError: () => stop.abort() }
   const { out, err } = await run(api, `edge apply --watch ${folder.path}`, [], io)
   assert.match(out, /^Applied/m)
-  assert.match(err, /warning: the change lifts the password from a.test/)
+  assert.match(err, /warning: the change removes the password from a.test/)
 })
 
 test('asks about the sites of a guarded outside server only until a site is wholly open', async () => {

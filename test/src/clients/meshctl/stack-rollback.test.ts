@@ -147,7 +147,7 @@ test('stack rollback asks before it changes the image or a secret of a service t
   assert.equal(imagesOf(api), 'db:1')
 })
 
-test('stack rollback stops before it lifts a guard, also with --yes', async () => {
+test('stack rollback stops before it removes a guard, also with --yes', async () => {
   await using api = await startApi()
   await succeeded(run(api, 'edge enable'))
   const labels = { 'mesh.route': 'shop.test:80' }

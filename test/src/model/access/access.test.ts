@@ -314,6 +314,16 @@ const changeCases: Record<string, [ServiceView[], ServiceView[], ...string[]]> =
     [service(site)],
     'opens https://a.test/admin to s_web:80, for anyone, without the password of route admin of service s_web',
   ],
+  'a removed router that blocks a path': [
+    [
+      service({
+        ...site,
+        ...router('block', `${host} && Path(\`/x\`)`, { tls: 'true', service: 'noop@internal' }),
+      }),
+    ],
+    [service(site)],
+    'opens https://a.test/x$ to s_web:80, for anyone; until now, route block of service s_web has answered these requests itself',
+  ],
   'a new router of a guarded path': [
     [service(site)],
     [service({ ...site, ...admin })],
@@ -369,7 +379,7 @@ for (const [name, [before, after, ...expected]] of Object.entries(changeCases)) 
   })
 }
 
-test('tells that a guard is lifted although its site has too many paths to compare', () => {
+test('tells that a guard is removed although its site has too many paths to compare', () => {
   const paths = Array.from({ length: 300 }, (_, at) => `a.test/p${at}:80`)
   const others = service({ 'mesh.route': paths.join() }, { Name: 't_web' })
   const waysOf = (labels: object) => listWays(stateOf([service(labels), others]))

@@ -515,7 +515,10 @@ for (const [name, labels] of Object.entries(intrusions)) {
       ['web'],
     )
     assert.equal(edgeUpstreams?.length, 1)
-    assert.match(site.problems, /web.test is a host of route web|a container's labels cannot name/)
+    assert.match(
+      site.problems,
+      /web.test is reserved by route web|a container's labels cannot name/,
+    )
   })
 }
 
@@ -619,7 +622,7 @@ test('the last problem of a closed router is its cause, and not a later warning'
     'routers.a.middlewares': 'absent',
   }
   const site = new Site().run({ a: { labels } }).deploy('web', host('web'))
-  assert.match(site.problems, /web.test is a host of route web.*absent/s)
+  assert.match(site.problems, /web.test is reserved by route web.*absent/s)
 })
 
 const guardedRoute = (name: string, service: string) => ({

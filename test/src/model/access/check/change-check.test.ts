@@ -486,7 +486,7 @@ const cases: Record<string, [Stacks, Stacks, ...string[]]> = {
     { a: banAndPassword },
     { a: { ...banAndPassword, ...twoLists, ...using('lan', 'Host(`b.test`)', 'b') } },
   ],
-  'a handover with share-with that lifts a guard': [
+  'a handover with share-with that removes a guard': [
     { a: { ...guarded(host), ...sharing } },
     { b: router(host, high) },
     'guard:a.test:a,b',
