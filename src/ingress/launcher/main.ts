@@ -205,8 +205,9 @@ function passRings(): PreparedRings {
 function confine(): Confinement {
   process.chdir('/')
   const rings = passRings()
-  // For ports below 1024, and to connect to a task from a client's address.
-  limitCapabilities(['CAP_NET_BIND_SERVICE', 'CAP_NET_RAW'])
+  // For ports below 1024, to connect to a task from a client's address, and for `lockProgram` where
+  // RLIMIT_MEMLOCK cannot be lifted, as in a container.
+  limitCapabilities(['CAP_NET_BIND_SERVICE', 'CAP_NET_RAW', 'CAP_IPC_LOCK'])
 
   // `/etc/resolv.conf` is often a link into a folder of its own, in which the file gets replaced.
   const resolverFolder = dirname(orNull(() => realpathSync('/etc/resolv.conf')) ?? '/')

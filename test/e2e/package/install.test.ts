@@ -18,6 +18,7 @@ import {
   machineUnavailable,
   type BootedMachine,
 } from '#test/support/package/machine.ts'
+import { hasLockedProgram } from '#test/support/hosts/locked-program.ts'
 import { nextPatchVersion } from '#test/support/package/next-release.ts'
 
 const debOf = (version: string): string => `meshd_${version}_${architecture}.deb`
@@ -165,13 +166,14 @@ describe('the Debian package', { skip }, () => {
     )
   })
 
-  test('the ingress has its own user without groups, and two capabilities', async () => {
+  test('the ingress has its own user without groups, three capabilities, and a locked program', async () => {
     const status = await run('cat /proc/$(cat /var/lib/meshd/ingress.pid)/status')
     const uid = await run('id -u meshd-ingress')
     const gid = await run('id -g meshd-ingress')
     assert.match(status, new RegExp(`^Uid:(\\t${uid}){4}\\nGid:(\\t${gid}){4}$`, 'm'))
     assert.match(status, /^Groups:\s*\nNStgid:/m)
-    assert.match(status, /^CapPrm:\t0+2400\n[^]*^NoNewPrivs:\t1\nSeccomp:\t2$/m)
+    assert.match(status, /^CapPrm:\t0+6400\n[^]*^NoNewPrivs:\t1\nSeccomp:\t2$/m)
+    assert.ok(hasLockedProgram(status), status)
   })
 
   test('a restart applies the configuration file, and keeps tasks and connections', async () => {

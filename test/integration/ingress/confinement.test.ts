@@ -25,6 +25,7 @@ import { buildTable, endpointOf, taskAt } from '#test/src/ingress/test-routes.ts
 import { freePort, roundTrip, TestTasks } from '#test/src/ingress/test-tasks.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { hasLockedProgram } from '#test/support/hosts/locked-program.ts'
 import { networkOf } from '#test/support/overlay/frames.ts'
 import { useReleasedIngress } from '#test/support/package/released-ingress.ts'
 import { supervisorOptions } from './supervisor-options.ts'
@@ -263,8 +264,8 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
     const spoolFd = new RegExp(`${spoolVariable}=/proc/self/fd/(\\d+)`).exec(environment)?.[1]
     assert.equal(readlinkSync(`/proc/${pid}/fd/${spoolFd}`), createSpoolDir(dataDir))
     const fields = /^(?:Uid|Gid|Groups|Cap\w+|NoNewPrivs|Seccomp):.*/gm
-    const twoCapabilities = ['Inh', 'Prm', 'Eff', 'Bnd', 'Amb'].map(
-      (set) => `Cap${set}:\t0000000000002400`,
+    const capabilities = ['Inh', 'Prm', 'Eff', 'Bnd', 'Amb'].map(
+      (set) => `Cap${set}:\t0000000000006400`,
     )
     for (const thread of readdirSync(`/proc/${pid}/task`)) {
       const status = readFileSync(`/proc/${pid}/task/${thread}/status`, 'utf8')
@@ -274,12 +275,14 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
           `Uid:${`\t${user.uid}`.repeat(4)}`,
           `Gid:${`\t${user.gid}`.repeat(4)}`,
           'Groups:',
-          ...twoCapabilities,
+          ...capabilities,
           'NoNewPrivs:\t1',
           'Seccomp:\t2',
         ],
       )
     }
+
+    assert.ok(hasLockedProgram(readFileSync(`/proc/${pid}/status`, 'utf8')))
 
     process.kill(pid, 'SIGTERM')
     await waitFor('another ingress serves', () => ![null, pid].includes(supervisor.pid))

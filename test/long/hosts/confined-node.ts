@@ -19,6 +19,7 @@ import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
 import { supervisorOptions } from '#test/integration/ingress/supervisor-options.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
+import { hasLockedProgram } from '#test/support/hosts/locked-program.ts'
 import { networkOf } from '#test/support/overlay/frames.ts'
 
 const user = { uid: 60_800, gid: 60_800, name: null }
@@ -110,6 +111,7 @@ console.log(
     addresses,
     hasSameSocket: inode !== '' && listenerInode() === inode,
     status: status.match(/^(?:Uid:\s\d+|CapPrm.*|NoNewPrivs.*|Seccomp:.*)/gm),
+    isLocked: hasLockedProgram(status),
     hasLandlock: (second.active?.confinement?.landlock ?? 0) > 0,
     engine: second.engine.split(' ')[0],
   }),

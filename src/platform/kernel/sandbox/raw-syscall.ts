@@ -31,6 +31,7 @@ const numbers = {
   landlock_create_ruleset: [444, 444],
   landlock_restrict_self: [446, 446],
   mknodat: [259, 33],
+  mlock2: [325, 284],
   mount: [165, 40],
   mount_setattr: [442, 442],
   move_mount: [429, 429],
