@@ -3,6 +3,7 @@ import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { Agent } from '#node/agent/agent.ts'
 import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
+import { kernelOomCounters } from '#node/agent/oom-counters.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { probe, probeWithRequest } from '#node/agent/port-probe.ts'
 import type { Config } from './config/config.ts'
@@ -153,7 +154,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       clock,
       log: options.log.child('agent'),
       engine,
-      ...(engine.kind === 'docker' && { secrets, findProcess }),
+      ...(engine.kind === 'docker' && { secrets, findProcess, oomCounters: kernelOomCounters() }),
       readListeners: async (pid, address) => (await readTaskSockets(pid, address))?.listeners,
       publish: (key, value) => node.publish(key, value),
       drain: (task, deadlineMs) => {

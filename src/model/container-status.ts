@@ -34,6 +34,8 @@ export interface ContainerStatus {
   readonly subnets?: readonly string[]
   /** The output of the last health check. Set once the container is unhealthy. */
   readonly healthOutput?: string
+  /** When the first of its latest failed health checks that timed out began, by the wall clock. */
+  readonly timedOutCheckAtMs?: number
   /** The bound host-mode ports. Set while the container runs, if it has any. */
   readonly hostPorts?: readonly HostModePort[]
   /** The paths of the anonymous volumes that its image declares, and that its spec does not mount. */

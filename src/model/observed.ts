@@ -307,6 +307,8 @@ export interface NodeRecord extends BackendVerdicts, IngressStatus, NetworkStatu
    * newer. Absent until the node has looked.
    */
   readonly hostFaults?: readonly string[]
+  /** The OOM kills in this node's tasks during the last day. Absent if there was none. */
+  readonly oomKills?: readonly OomKills[] | undefined
   /** The latest stall and the latest shortage of memory in the last day. Absent if there was none. */
   readonly overloads?: readonly Overload[] | undefined
 }
@@ -348,6 +350,23 @@ export interface OverloadUser {
   /** Whether all tasks of the service have a limit of that resource. Absent for the other kinds. */
   readonly hasLimit?: boolean
 }
+
+/** The processes of a service that a node's kernel has killed for lack of memory, under one limit. */
+export interface OomKills {
+  /** The id of the service. */
+  readonly service: string
+  /** The memory limit of the tasks, or 0 if they had none. */
+  readonly limitBytes: number
+  readonly count: number
+  /** The time of the last kill, by the node's wall clock. */
+  readonly lastAtMs: number
+}
+
+/** How long an OOM kill is reported. */
+export const oomRetentionMs: number = 24 * 3_600_000
+
+/** The most entries in `NodeRecord.oomKills`. A node keeps those with the latest kills. */
+export const maxOomServices = 16
 
 /**
  * Which services and other backends do not serve the clients of one node. Only these verdicts are

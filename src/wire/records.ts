@@ -26,6 +26,7 @@ import {
   claimObstacles,
   claimStates,
   maxGenericResources,
+  maxOomServices,
   maxPlugins,
   maxReportedDetours,
   maxClosedPorts,
@@ -322,6 +323,13 @@ const overload: z.ZodType<Overload> = z.object({
   count,
 })
 
+const oomKills = z.object({
+  service: text,
+  limitBytes: z.number().nonnegative(),
+  count,
+  lastAtMs: timeMs,
+})
+
 const nodeRecord: z.ZodType<NodeRecord> = z.object({
   description: nodeDescription,
   engineReady: z.boolean(),
@@ -348,6 +356,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
     .exactOptional(),
   // A strange report of the past must not make the node's whole status invalid.
   overloads: z.array(overload).max(2).optional().catch(undefined),
+  oomKills: z.array(oomKills).max(maxOomServices).optional().catch(undefined),
   networkError: line.exactOptional(),
   guardError: line.exactOptional(),
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),

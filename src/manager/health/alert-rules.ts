@@ -14,6 +14,7 @@ import {
 import type { Condition, HealthFacts, ManagerFacts, Verdict } from './condition.ts'
 import { failingControllers, faultyHost, nodeDown, unusableDisk } from './node-rules.ts'
 import { deadReceivers } from './notify-rules.ts'
+import { repeatedOomKills } from './overload/oom-rules.ts'
 import { repeatedOverloads } from './overload/overload-rules.ts'
 import { lostQuorum } from './raft-rules.ts'
 import { danglingReferences } from './reference-rules.ts'
@@ -48,6 +49,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
   yield closedEdge(view)
   yield unreadyContainers(view)
   yield failingRequestVerdicts(facts)
+  yield repeatedOomKills(facts)
   yield* serviceConditions(facts)
 }
 

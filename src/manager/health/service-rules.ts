@@ -47,6 +47,7 @@ import {
   type Verdict,
 } from './condition.ts'
 import { jobConditions } from './job-rules.ts'
+import { oomFindings, oomNotes } from './overload/oom-rules.ts'
 import { unknownNode } from './reference-rules.ts'
 import { heldCanary } from './traffic-control-rules.ts'
 
@@ -102,10 +103,12 @@ export const servicesCheck: DoctorCheck = {
     return [
       ...findUnfinishedMoves(examination),
       ...failing,
+      ...oomFindings(examination),
       ...dangling,
       ...findAmbiguousNames(catalog),
     ]
   },
+  notes: oomNotes,
   gaps({ view }) {
     const names = lastingServices(view).flatMap((it) => (isConfirmed(view, it) ? [] : it.name))
     return gapOf('', names, 'not every task is known to run; see `meshctl service ps`')

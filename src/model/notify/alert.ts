@@ -13,6 +13,7 @@ export const alertKinds = [
   'canary-held',
   'service-failing',
   'service-unplaced',
+  'oom-killed',
   'port-closed',
   'requests-failing',
   'job-failed',

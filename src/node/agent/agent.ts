@@ -19,6 +19,8 @@ import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
 import type { NodeDescription } from '#model/docker.ts'
 import { NodeStatusReporter, type NodeStatusOptions } from './node-status.ts'
+import type { OomCounters } from './oom-counters.ts'
+import { OomMonitor } from './oom-monitor.ts'
 import type { SecretsDir } from './secrets-dir.ts'
 import type { TaskVolumes } from './task-data.ts'
 import { TaskController, type Publish, type TaskServices } from './task-controller.ts'
@@ -39,6 +41,8 @@ export interface AgentDeps extends TaskServices {
   readonly secrets?: Pick<SecretsDir, 'check' | 'deliver' | 'prune'>
   /** Keeps the volumes of this node's tasks. Absent if the engine has no mounts. */
   readonly volumes?: TaskVolumes | undefined
+  /** Without them, OOM kills are not counted. */
+  readonly oomCounters?: OomCounters
 }
 
 /** Stop grace period of an orphan, whose spec is no longer known. */
@@ -60,6 +64,7 @@ export class Agent {
   readonly #options: AgentOptions
   readonly #deps: AgentDeps
   readonly #monitor: EngineMonitor
+  readonly #oomMonitor: OomMonitor | undefined
   readonly #controllers = new Map<string, TaskController>()
   readonly #gate: DataGate
   #isCheckingData = false
@@ -84,18 +89,27 @@ export class Agent {
     this.#deps = deps
     this.#gate = new DataGate(this.#controllers, deps.volumes)
     this.status = new NodeStatusReporter({ ...options, runtime: deps.engine.kind }, deps.publish)
+    this.#oomMonitor =
+      deps.oomCounters &&
+      new OomMonitor({
+        ...deps,
+        counters: deps.oomCounters,
+        onChange: (kills) => this.status.setOomKills(kills),
+      })
     this.#monitor = new EngineMonitor(deps, {
       onHealthy: (description) => {
         this.status.setEngineReady(description)
         this.#stopProcessChecks?.()
         this.#stopProcessChecks = null
         void this.#checkSecretsDir()
+        this.#oomMonitor?.check()
         for (const controller of this.#controllers.values()) void controller.refreshIfGone()
       },
       onUnhealthy: (reason) => {
         this.status.setEngineDown(reason)
         this.#secretsCheckDueMs = 0
         this.#startProcessChecks()
+        this.#oomMonitor?.check()
       },
       onListed: (containers) => this.#onListed(containers),
     })
@@ -200,6 +214,8 @@ export class Agent {
 
     const { cluster, node, hostname } = this.#options
     const targetPorts = [...portsOfTask(task.body).targetPorts]
+    const { id, serviceId, spec } = task
+    const subject = { id, serviceId, limitBytes: spec.limits.memoryBytes }
     const controller = new TaskController(task, {
       ...this.#deps,
       request: (overlays) => {
@@ -213,6 +229,8 @@ export class Agent {
       nodeName: hostname,
       monitor: this.#monitor,
       publish: (key, value) => this.#publish(key, value),
+      onInspected: (container, isStopping) =>
+        this.#oomMonitor?.onInspected(subject, container, isStopping),
       onStep: (controller) => this.#onTaskStep(controller),
     })
 
@@ -367,7 +385,10 @@ export class Agent {
 
   #onTaskStep(controller: TaskController): void {
     const { id, isRemoved } = controller
-    if (isRemoved && this.#controllers.get(id) === controller) this.#controllers.delete(id)
+    if (isRemoved && this.#controllers.get(id) === controller) {
+      this.#controllers.delete(id)
+      this.#oomMonitor?.forget(id)
+    }
     if (controller.hasEnded && controller.mounts.length > 0) {
       this.#checkData(({ isWaiting }) => isWaiting)
     }

@@ -39,6 +39,8 @@ const checkPeriodMs = 5_000
  */
 const listPeriodMs = 10_000
 const describePeriodMs = 300_000
+/** A health check that ends this long after it was due shows a stall. It usually takes milliseconds. */
+const minStallMs = 1_000
 
 /**
  * Monitors the engine's health and lists its containers.
@@ -54,7 +56,11 @@ export class EngineMonitor {
   readonly #events: EngineMonitorEvents
   #health: 'unknown' | 'ready' | 'down' = 'unknown'
   #isClosed = false
-  #isChecking = false
+  /** The health check that is in progress. */
+  #checking: Promise<unknown> | null = null
+  #checkDueMs = Infinity
+  /** When a slow or failed health check last ended, by the wall clock. */
+  #stalledAtMs = -Infinity
   #isListing = false
   #shouldListAgain = false
   #failures = 0
@@ -104,6 +110,19 @@ export class EngineMonitor {
     if (this.isReady) void this.#check()
   }
 
+  /**
+   * Whether the engine was slow or unreachable at some time since `sinceMs` of the wall clock. If no
+   * earlier health check shows that, a full check decides, which starts programs as a task's check does.
+   */
+  async hasStalledSince(sinceMs: number): Promise<boolean> {
+    // A stall may have lasted until just before the next check.
+    const hasStalled = (): boolean => this.#stalledAtMs + checkPeriodMs >= sinceMs
+    if (hasStalled()) return true
+    this.checkNow()
+    await this.#checking
+    return hasStalled()
+  }
+
   /** Lists the containers now, because events may have been missed. */
   resync(): void {
     this.#describeDueMs = 0
@@ -135,18 +154,27 @@ export class EngineMonitor {
   }
 
   async #check(): Promise<void> {
-    if (this.#isClosed || this.#isChecking) return
+    if (this.#isClosed || this.#checking !== null) return
+    const { clock } = this.#deps
     this.#cancelCheck()
-    this.#isChecking = true
-    const result = await this.#attempt((engine) => this.#probe(engine))
-    this.#isChecking = false
+    // A late timer counts too, because the daemon shares the machine with the engine.
+    const dueMs = Math.min(this.#checkDueMs, clock.monotonicMs())
+    const checking = this.#attempt((engine) => this.#probe(engine))
+    this.#checking = checking
+    const result = await checking
+    this.#checking = null
+    this.#checkDueMs = Infinity
     if (this.#isClosed) return
+
+    const isSlow = clock.monotonicMs() - dueMs >= minStallMs
+    if (isSlow || result.kind !== 'done') this.#stalledAtMs = clock.nowMs()
     if (result.kind !== 'done') return this.#markUnhealthy(result.reason)
 
     const wasReady = this.isReady
     this.#health = 'ready'
     this.#failures = 0
-    this.#cancelCheck = this.#deps.clock.after(checkPeriodMs, () => void this.#check())
+    this.#checkDueMs = clock.monotonicMs() + checkPeriodMs
+    this.#cancelCheck = clock.after(checkPeriodMs, () => void this.#check())
     this.#events.onHealthy(result.value)
     if (wasReady) return
 

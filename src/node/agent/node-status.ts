@@ -15,6 +15,7 @@ import {
   type IngressStatus,
   type NetworkStatus,
   type NodeRecord,
+  type OomKills,
   type Overload,
 } from '#model/observed.ts'
 
@@ -116,6 +117,12 @@ export class NodeStatusReporter {
     if (jsonEqual(former, overloads)) return
     this.#record = record
     this.#update(overloads.length === 0 ? {} : { overloads })
+  }
+
+  setOomKills(oomKills: readonly OomKills[]): void {
+    const { oomKills: _former, ...record } = this.#record
+    this.#record = record
+    this.#update(oomKills.length === 0 ? {} : { oomKills })
   }
 
   setHostFaults(hostFaults: readonly HostFault[]): void {

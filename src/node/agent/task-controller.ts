@@ -87,6 +87,8 @@ export interface TaskControllerDeps extends TaskServices {
   readonly gate: DataGate
   readonly nodeName: string
   readonly monitor: EngineMonitor
+  /** Receives the result of every inspection of the task's container, and whether the task is being stopped. */
+  readonly onInspected: (container: ContainerState | null, isStopping: boolean) => void
   /** Called after every step of the task's state machine. */
   readonly onStep: (controller: TaskController) => void
 }
@@ -115,6 +117,10 @@ const maxListeningPorts = 16
 const maxStartAttempts = 5
 /** A healthy engine has this long to report the exit code of a process that has ended. */
 const maxExitDelaySeconds = 10
+/** Pause between two inspections of a task whose health checks have timed out in a stall of the engine. */
+const healthRecheckMs = 5_000
+/** After this time such checks count, or an engine that is always slow would keep a hung task for ever. */
+const maxUnknownHealthMs = 10 * 60_000
 
 /**
  * Drives one `TaskMachine`, like SwarmKit's controller: performs its effects on the engine and the
@@ -152,6 +158,9 @@ export class TaskController {
   #process: { readonly pid: number; readonly found: Promise<ContainerProcess | null> } | null = null
   #hasProcessExited = false
   #isAwaitingExit = false
+  /** The monotonic time since which the container has been unhealthy by timeouts, or null. */
+  #unhealthySinceMs: number | null = null
+  #healthTimer: { readonly expired: Promise<void>; readonly cancel: () => void } | null = null
   #isListed = false
   #lastRetryReason = ''
   #record: TaskRecord | null = null
@@ -745,13 +754,39 @@ export class TaskController {
       }
       container = result.value
     }
+    if (container?.health !== 'unhealthy') this.#unhealthySinceMs = null
+    else if (await this.#isHealthUnknown(container)) {
+      // The machine keeps a running task in this state, and does not let a new task serve.
+      container = { ...container, health: 'starting' }
+    }
+
     // The container has been created again since, and this result is about the former one.
     if (kind === 'inspected' && id !== this.#containerId) return
     // The replacement should not be scheduled on an engine that is shutting down.
     if (container?.isInterrupted === true) this.#deps.monitor.checkNow()
     this.#revision = container?.revision ?? null
     this.#trackProcess(container)
+    this.#deps.onInspected(container, this.#record?.draining === true)
     this.#step({ kind, container })
+  }
+
+  /**
+   * Whether an unhealthy container may owe that to a stall of the engine, which makes the health checks of all
+   * tasks time out. If so, it is inspected again later, because further failed checks cause no event.
+   */
+  async #isHealthUnknown({ running, timedOutCheckAtMs }: ContainerState): Promise<boolean> {
+    const { clock, monitor, log } = this.#deps
+    if (!running || timedOutCheckAtMs === undefined) return false
+    const isFirst = this.#unhealthySinceMs === null
+    this.#unhealthySinceMs ??= clock.monotonicMs()
+    if (clock.monotonicMs() - this.#unhealthySinceMs >= maxUnknownHealthMs) return false
+    if (!(await monitor.hasStalledSince(timedOutCheckAtMs))) return false
+
+    if (isFirst) log.warn({ task: this.id }, 'health check timed out while the engine was stalled')
+    this.#healthTimer?.cancel()
+    this.#healthTimer = this.#timer(healthRecheckMs)
+    void this.#healthTimer.expired.then(() => this.refresh())
+    return true
   }
 
   /**

@@ -14,7 +14,8 @@ export interface TaskResult {
 
 /** Longest error in a task's status. `service ps` shows the error on one line. */
 const maxErrLength = 500
-const sigkillExitCode = 137
+/** The exit code of a container whose process got SIGKILL, as from the OOM killer. */
+export const sigkillExitCode = 137
 
 /** The result of a task that was stopped on request. */
 export const shutdown: TaskResult = { state: 'shutdown', message: 'shutdown', err: '' }
@@ -93,13 +94,14 @@ export function resultOfExit(container: ContainerStatus): TaskResult {
 }
 
 /**
- * Explains a non-zero exit. Docker misses an OOM kill within milliseconds of the start, so a
- * SIGKILL under a memory limit is reported as a possible one.
+ * Explains a non-zero exit. Docker misses an OOM kill within milliseconds of the start, and with
+ * cgroups v1 also when the whole machine runs out of memory. So every SIGKILL is reported as a possible one.
  */
 function exitReason(container: ContainerStatus): string | undefined {
   const { isOutOfMemory, exitCode, memoryLimitBytes, lastLine } = container
   if (isOutOfMemory) return 'out of memory'
-  if (exitCode !== sigkillExitCode || memoryLimitBytes === undefined) return lastLine
+  if (exitCode !== sigkillExitCode) return lastLine
+  if (memoryLimitBytes === undefined) return 'killed; perhaps the machine ran short of memory'
   const mebibytes = Math.round(memoryLimitBytes / 2 ** 20)
   return `killed, perhaps out of memory: its limit is ${mebibytes} MiB`
 }

@@ -276,6 +276,12 @@ export const containerScenarios: readonly Scenario[] = [
         ['busybox', 'sh', '-c', fillMemory],
       )
       await waitForStatus(fixture, 'oom', /^failed .*non-zero exit \(137\): .*out of memory/)
+      const [{ daemon }] = fixture.machines
+      await waitFor('the doctor names the kill', async () =>
+        /killed \d+ process\w* of service oom .* limit of 8MiB/.test(
+          (await daemon.meshctl('doctor')).stdout,
+        ),
+      )
       await removeAndWait(fixture, 'oom')
     },
   },

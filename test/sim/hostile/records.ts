@@ -110,6 +110,7 @@ export class HostileRecords {
           count: 3,
         },
       ],
+      oomKills: [{ service: 'unknown', limitBytes: 0, count: 9, lastAtMs: 0 }],
       hostFaults: this.#pick([[], ['rules-flushed', 'unknown']]),
     }
     const unreachablePeers = this.#unreachablePeers

@@ -120,6 +120,7 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
     health,
     address: (State.Running && addressOf(info)) || null,
     ...(health === 'unhealthy' && lastHealthOutput(State.Health?.Log)),
+    ...timedOutCheckOf(info),
     ...(State.Running && hostPortsOf(info)),
     ...(imageVolumes.length > 0 && { imageVolumes }),
     ...(lastLine !== null && { lastLine }),
@@ -177,6 +178,19 @@ function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerStat
   const { FailingStreak, Log } = State.Health
   if (FailingStreak >= (Config.Healthcheck?.Retries || defaultHealthRetries)) return 'unhealthy'
   return Log?.some(({ ExitCode }) => ExitCode === 0) ? 'healthy' : 'starting'
+}
+
+/**
+ * Finds the first timeout among the failed checks that make a container unhealthy, or soon will. The
+ * engine records the exit code -1 for a check that has none.
+ */
+function timedOutCheckOf({
+  State,
+  Config,
+}: ContainerInspectInfo): Pick<ContainerState, 'timedOutCheckAtMs'> {
+  const latest = State.Health?.Log?.slice(-(Config.Healthcheck?.Retries || defaultHealthRetries))
+  const first = latest?.find(({ ExitCode }) => ExitCode === -1)
+  return first === undefined ? {} : { timedOutCheckAtMs: Date.parse(first.Start) }
 }
 
 /**

@@ -48,6 +48,11 @@ const statusOf = (cluster: NotifiedCluster, check: string): string | undefined =
     .Checks.filter(({ Name }) => Name === check)
     .map(describeStatus)[0]
 
+const limitedTo = (mebibytes: number) => ({
+  ContainerSpec: { Image: 'nginx' },
+  Resources: { Limits: { MemoryBytes: mebibytes * 2 ** 20 } },
+})
+
 function issue(cluster: NotifiedCluster, id: string, daysLeft: number, days = daysLeft): void {
   const [CreatedAt, ExpiresAt] = [daysLeft - days, daysLeft].map((offset) =>
     new Date(cluster.nowMs + offset * dayMs).toISOString(),
@@ -282,6 +287,55 @@ test("failing requests name their route's login server as a possible cause", asy
   patchRecord(cluster, 'n2', { failingBackends })
   assert.match(problemsOf(cluster, 'routes'), /service web .* login server sso.example.com$/m)
   assert.match(problemsOf(cluster, 'routes'), /service open .* a broken response$/m)
+})
+
+test('the doctor shows OOM kills for a day, and only repeated kills are notified', async () => {
+  const cluster = new NotifiedCluster()
+  const service = cluster.addService('jobs', { TaskTemplate: limitedTo(32) })
+  const report = (node: string, count: number): void => {
+    const kills = { service, limitBytes: 32 * 2 ** 20, count, lastAtMs: cluster.nowMs }
+    patchRecord(cluster, node, { oomKills: [kills, { ...kills, service: 'run this command' }] })
+  }
+  await cluster.run(10)
+  report('n1', 2)
+  await expectEvents(cluster)
+  assert.equal(
+    problemsOf(cluster, 'services'),
+    'the kernel has killed 2 processes of service jobs for lack of memory: on n1 within a day, the last 2 minutes ago; its tasks had a memory limit of 32MiB',
+  )
+  assert.match(
+    reportOf(cluster)
+      .Findings.map((it) => it.Remedy)
+      .join(),
+    /--limit-memory 64M jobs`/,
+  )
+
+  report('n2', 1)
+  await expectEvents(cluster, /^The kernel has killed 3 processes of service jobs /)
+  await cluster.jump(3600)
+  await expectEvents(cluster, /^Resolved: /)
+  assert.match(problemsOf(cluster, 'services'), /3 processes .* on n1 and n2 /)
+  await cluster.jump(23 * 3600)
+  assert.equal(problemsOf(cluster, 'services'), '')
+})
+
+test('a new memory limit resolves the alert about OOM kills, and leaves a note', async () => {
+  const cluster = new NotifiedCluster()
+  const service = cluster.addService('jobs')
+  await cluster.run(10)
+  patchRecord(cluster, 'n1', {
+    oomKills: [{ service, limitBytes: 0, count: 3, lastAtMs: cluster.nowMs }],
+  })
+  await expectEvents(cluster, /^The kernel has killed 3 processes/)
+
+  cluster.patchSpec('jobs', { TaskTemplate: limitedTo(64) })
+  await expectEvents(cluster, /^Resolved: /)
+  assert.equal(problemsOf(cluster, 'services'), '')
+  const notes = reportOf(cluster).Checks.flatMap(({ Notes = [] }) => Notes)
+  assert.match(
+    notes.join('\n'),
+    /3 processes .* had no memory limit; the limit has changed since$/m,
+  )
 })
 
 test('a target port that no task opens is reported, but not a slow start', async () => {

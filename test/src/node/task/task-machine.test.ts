@@ -217,6 +217,10 @@ test('reports an exit with its code and its last line or an OOM kill', () => {
   const maybeOom = { ...exited(137, 'x'), memoryLimitBytes: 8 * 2 ** 20 }
   const hint = 'killed, perhaps out of memory: its limit is 8 MiB'
   runSteps({}, ...toRunning, [inspected(maybeOom), `failed (task: non-zero exit (137): ${hint})`])
+  runSteps({}, ...toRunning, [
+    inspected(exited(137, 'x')),
+    'failed (task: non-zero exit (137): killed; perhaps the machine ran short of memory)',
+  ])
 })
 
 test('a task fails if its container exits before the first inspection', () => {

@@ -17,7 +17,11 @@ test('takes the last line of a log from stderr, if there is one', () => {
 })
 
 const inspect = (FailingStreak: number, ...exitCodes: number[]) => {
-  const Log = exitCodes.map((ExitCode) => ({ ExitCode, Output: '' }))
+  const Log = exitCodes.map((ExitCode, at) => ({
+    ExitCode,
+    Output: '',
+    Start: new Date(at).toISOString(),
+  }))
   const Health = { Status: 'unhealthy', FailingStreak, Log }
   const info = {
     State: { Status: 'running', Running: true, Health },
@@ -35,6 +39,12 @@ test('a container that a pause has marked unhealthy is so only once its checks f
   assert.equal(inspect(2, 0, 1, 1).health, 'unhealthy')
   // The engine sends no event for the last step, so the next listing must cause an inspection.
   assert.notEqual(inspect(1, 0, 1).revision, inspect(2, 0, 1, 1).revision)
+})
+
+test('only a timeout among the checks that made a container unhealthy is reported', () => {
+  assert.equal(inspect(3, -1, -1, -1).timedOutCheckAtMs, 1)
+  assert.equal(inspect(2, 0, 1, -1).timedOutCheckAtMs, 2)
+  assert.equal(inspect(3, -1, 1, 1).timedOutCheckAtMs, undefined)
 })
 
 test('an anonymous volume that the spec does not mount is one of the image', () => {
