@@ -36,15 +36,18 @@ services:
     stop_grace_period: 1m
     # Parallel queries need more than Docker's 64 MB.
     shm_size: 1g
-    # Passes on a standby too. A member may take long to copy the database.
+    # An update goes on only once the restarted member replicates. The retries last for an hour, because
+    # a member may take long to copy the database, and a restart does not help a standby without a primary.
     healthcheck:
-      test: [CMD, pg_isready, -q]
+      test: [CMD, check-member]
       interval: 5s
       retries: 720
     deploy:
       <<: *member
       labels:
-        mesh.callers: primary
+        mesh.callers: primary,replication:5432
+        # Members need each other's names to choose a primary, and no standby is healthy before that.
+        mesh.discovery: started
         # Database connections do not end by themselves, so waiting for them only delays the handover.
         mesh.drain: 0s
         # A backup of the files would pause the primary.
@@ -65,6 +68,20 @@ services:
       labels:
         mesh.callers: ${CALLERS:?name the callers of the database, such as stack/shop}
         mesh.drain: 1s
+
+  # Fails if a standby has stopped streaming. meshd sends an alert for a job that fails.
+  replication:
+    image: postgres-ha
+    command: [check-replication]
+    init: true
+    networks: [members]
+    secrets: [db_admin_password]
+    deploy:
+      mode: replicated-job
+      restart_policy: { condition: none }
+      labels:
+        mesh.job.schedule: '@every 5m'
+        mesh.job.timeout: 4m
 
 networks:
   members: { internal: true }

@@ -113,6 +113,15 @@ describe('a site on three machines', { skip: enginesUnavailable() }, () => {
     assert.equal(provider.assignments, assignments + 1)
   })
 
+  test('loses no confirmed write in a power cut of all machines', async (t) => {
+    const { fixture } = site
+    await measureOutage(t, site, 'power cut of all machines', async () => {
+      await Promise.all(fixture.machines.map((machine) => fixture.cutPower(machine)))
+      await Promise.all(fixture.machines.map((machine) => fixture.powerOn(machine)))
+      await waitUntilWhole(site)
+    })
+  })
+
   test('loses no confirmed write in a power cut of the synchronous standby', async (t) => {
     await waitUntilWhole(site)
     const lost = await findSyncStandby()
