@@ -123,7 +123,11 @@ describe('a site on three machines', { skip: enginesUnavailable() }, () => {
   })
 
   test('loses no confirmed write in a power cut of the synchronous standby', async (t) => {
+    // The address would take longer to leave the standby's machine than the database takes to recover.
+    const primary = await waitUntilWhole(site)
+    await moveAddressTo(primary, () => site.provider.holder === primary)
     await waitUntilWhole(site)
+
     const lost = await findSyncStandby()
     await measureOutage(t, site, 'power cut of the standby', () => site.fixture.cutPower(lost))
   })
