@@ -8,25 +8,37 @@ import { markdownTable } from './command-pages.ts'
 /** The text below each heading, in the order of the page. */
 const introductions: Readonly<Record<LabelSection, string>> = {
   Sites:
-    "The [edge](../edge.md) also reads Traefik's labels, and the options apply to their routes too.",
+    "These labels publish a service through [the edge](../edge.md), meshd's built-in reverse proxy. You can use\n" +
+    "Traefik's labels instead. The options that do not need `mesh.route` apply to those routes too.",
   Services: 'See [Operations](../operations.md) and [Networks](../networks.md).',
   'Published ports':
-    '`PORT` is the published port. See [Ingress](../ingress.md). A UDP port has only these options:\n' +
+    'The [ingress](../ingress.md) is the proxy that serves published ports on every node. Replace `PORT` with the\n' +
+    'published port: for `8080:80`, write `mesh.ingress.8080.protocol=http`. A UDP port has only these options:\n' +
     `${udpOptions.map((option) => `\`${option}\``).join(', ')}.`,
-  Containers: 'A change replaces the tasks. See [Operations](../operations.md#container-labels).',
-  Jobs: 'See [Jobs](../jobs.md).',
-  Traffic: 'See [Canaries](../canaries.md) and [Scaling](../scaling.md).',
+  Containers:
+    "These labels hold options of `docker run` that Swarm's services lack. If you change one of them, the tasks are\n" +
+    'replaced. See [Operations](../operations.md#container-labels).',
+  Jobs: 'A job is a service whose tasks run to completion. See [Jobs](../jobs.md).',
+  Traffic:
+    'See [Canaries](../canaries.md) and [Scaling](../scaling.md).\n\n' +
+    'An entry of `mesh.sleep.ignore` has one of three forms:\n\n' +
+    '- A path, such as `/health`. A final `*` matches any rest, as in `/status/*`. While the service sleeps, the request gets 200.\n' +
+    '- `monitor:TEXT` matches a `User-Agent` that contains the text. While the service sleeps, the request gets 200.\n' +
+    '- `crawler:TEXT` matches in the same way, but the request gets 503.',
   Volumes: 'See [Volumes](../volumes.md).',
-  Backups: "They apply to the service's kept volumes. See [Backups](../backup.md).",
+  Backups:
+    'These labels apply to the volumes that [tie your service to a node](../volumes.md#which-volumes-tie-a-service-to-a-node),\n' +
+    'such as the named volume of a database with one replica. See [Backups](../backup.md).',
 }
 
 /** Returns the reference in Markdown. */
 export function labelReference(): string {
   const blocks = [
     '# Labels',
-    'These are labels of a service: `--label` on the command line, and `deploy.labels` in a stack\n' +
-      'file. An unknown or malformed `mesh.` label is rejected. Durations have the units `ms`, `s`, `m`,\n' +
-      '`h` and `d` (24 hours). To return to a default, remove the label; an empty value is rejected.',
+    'You configure the features that Swarm lacks with labels of a service. Set them with `--label` on the command\n' +
+      'line, or under `deploy.labels` in a stack file. meshd rejects a `mesh.` label that is unknown or malformed.',
+    'Durations have the units `ms`, `s`, `m`, `h` and `d` (24 hours). To return to a default, remove the label,\n' +
+      'because an empty value is rejected.',
   ]
   for (const [section, introduction] of Object.entries(introductions)) {
     const rows = [...labelTable]

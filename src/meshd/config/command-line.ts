@@ -49,7 +49,7 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .optionsGroup('Cluster:')
     .option(
       '--standby',
-      'Without a cluster, wait for "swarm init" or "swarm join" instead of creating one',
+      'If this node is in no cluster, wait for "swarm init" or "swarm join" instead of creating a cluster',
     )
     .option(
       '--join <token@host:port>',
@@ -84,7 +84,10 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     .option('--reset-settings', 'Discard the saved settings and use defaults for absent flags')
     .optionsGroup('Network:')
     .option('--socket <path>', 'Unix socket of the API (default: /run/meshd.sock)')
-    .option('--socket-group <group>', "Group that may use the socket (default: the daemon's)")
+    .option(
+      '--socket-group <group>',
+      "Group that may use the socket (default: the daemon's own group)",
+    )
     .option(
       '--listen-addr <ip>',
       'Address to listen on for traffic from other nodes (default: 0.0.0.0, which includes IPv6)',
@@ -94,7 +97,10 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
       'Address that other nodes use to reach this one (default: --listen-addr if it is a single ' +
         "address, otherwise chosen from the machine's routes)",
     )
-    .option('--advertise-port <port>', 'Port at which other nodes reach --port, behind NAT')
+    .option(
+      '--advertise-port <port>',
+      'If this node is behind NAT, the outside port that is forwarded to --port',
+    )
     .option(
       '--data-path-addr <ip>',
       'Address that other nodes use for service traffic (default: the advertise address)',
@@ -123,20 +129,23 @@ flags of a node. Use meshctl, or docker -H, to manage a running cluster.`,
     )
     .option(
       '--image-keep <duration|unlimited>',
-      'How long an unused image that meshd pulled stays while the disk has space (default: 7d)',
+      'How long to keep an unused image that meshd pulled; it is removed earlier if the disk fills up (default: 7d)',
     )
     .option(
       '--secrets-dir <path>',
       'A tmpfs for the secrets and configs of tasks (default: /run or /dev/shm)',
     )
-    .option('--ingress-workers <n>', 'Most ingress threads (default: one per core)')
+    .option(
+      '--ingress-workers <n>',
+      'Maximum number of threads of the ingress, the process that proxies traffic (default: one per core)',
+    )
     .option(
       '--ingress-engine <auto|io_uring|epoll>',
       'I/O engine of the ingress (default: auto, which uses io_uring where it is available)',
     )
     .option(
       '--ingress-user <name|uid>',
-      'User of the ingress if meshd is root; root turns its confinement off (default: meshd-ingress, or else an unused id)',
+      "User that the ingress runs as if meshd runs as root; the value root turns off the ingress's sandbox (default: meshd-ingress, or else an unused id)",
     )
     .option(
       '--ingress-handover-timeout <duration>',
@@ -167,7 +176,7 @@ except --config, --join, --force-new-cluster, --autolock, --availability,
 
 Signals:
   SIGTERM, SIGINT  Stop the daemon and its ingress, after connections drain
-  SIGUSR2          Stop only the daemon; the next one adopts the running ingress
+  SIGUSR2          Stop only the daemon; the ingress keeps serving traffic
 
 Examples:
   meshd up                                    Create or rejoin a cluster
@@ -200,8 +209,9 @@ Examples:
     .command('snapshot <file>')
     .summary('Save the cluster state of a manager that cannot start')
     .description(
-      'Save the newest snapshot that this stopped manager has kept, also if its log is damaged. ' +
-        '"meshctl cluster snapshot restore" takes the file.',
+      'Copy the newest snapshot of the cluster state from a stopped manager to a file. This ' +
+        "works even if the manager's Raft log is damaged. You can restore the file with " +
+        '"meshctl cluster snapshot restore".',
     )
     .option('--data-dir <dir>', "Directory of the node's state (default: /var/lib/meshd)")
     .option('--unlock-key-file <file>', 'The unlock key, if the cluster has autolock')

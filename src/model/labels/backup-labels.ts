@@ -56,7 +56,7 @@ const rows = {
   [backupLabel]: {
     section,
     description:
-      "When to back up, as for mesh.job.schedule, or none. Default: the target's schedule.",
+      'When to back up, in the syntax of mesh.job.schedule. With none, the service is not backed up. Default: the schedule of the backup target.',
     ...cronPattern,
     parse: (text) => (text === 'none' ? 'none' : cronPattern.parse(text)),
     explain: (text) =>
@@ -66,7 +66,8 @@ const rows = {
   },
   'mesh.backup.timezone': {
     section,
-    description: "The time zone of that schedule. Default: the target's.",
+    description:
+      'The time zone of the schedule in mesh.backup. Default: the time zone of the backup target.',
     ...timeZoneName,
   },
   'mesh.backup.target': {
@@ -80,7 +81,8 @@ const rows = {
   },
   'mesh.backup.include': {
     section,
-    description: 'Also backs up these bind mounts and per-node volumes, on each node with a task.',
+    description:
+      'Also backs up these bind mounts, and these volumes of a global service or of several replicas. Each node with a task backs up its own data.',
     values: 'all, or mount targets such as /data,/uploads',
     parse: (text) => (text === 'all' ? text : (parseList(text, /^\//)?.map(cleanPath) ?? null)),
   },
@@ -93,23 +95,25 @@ const rows = {
   'mesh.backup.method': {
     section,
     description:
-      'Pauses (default) or stops the tasks for the end of the copy, or copies them live.',
+      'To get consistent files, meshd pauses or stops the task while it copies the last changes. With live, the task keeps running, which can corrupt the backup of a database. Default: pause.',
     ...oneOf('pause', 'stop', 'live'),
   },
   'mesh.backup.dump': {
     section,
-    description: 'Runs in the task. Its output is backed up in place of the files.',
+    description:
+      "A command such as pg_dumpall that runs in the task. meshd backs up its output instead of the files of the service's volumes.",
     ...shellCommand,
   },
   'mesh.backup.verify': {
     section,
-    description: "Checks a trial restore, in the service's image.",
+    description:
+      "A command that checks the data after a trial restore. It runs in the service's image.",
     ...shellCommand,
   },
   'mesh.backup.size-check': {
     section,
     description:
-      'With false, a backup that is empty, or under a tenth of its predecessor, is good too. Default: true.',
+      'meshd reports a backup that is empty, or less than a tenth of the size of the backup before it. Set false if that is normal for your data. Default: true.',
     ...trueOrFalse,
   },
 } satisfies LabelRows

@@ -46,7 +46,7 @@ const values =
 export const callersRow: LabelRow<readonly CallerName[]> = {
   section: 'Services',
   description:
-    'On its overlay networks, the service accepts only these callers and its own tasks. In a stack, a name without a prefix is a service of that stack. Default: all, or its own stack on an isolated network.',
+    'Who may connect to the service on overlay networks, besides its own tasks. In a stack, web means the service web of that stack. Default: everyone, or only the same stack on an isolated network.',
   values,
   parse: parseCallerNames,
   explain(text) {

@@ -115,7 +115,8 @@ const rows = {
   },
   [socketLabel]: {
     section,
-    description: 'Where a mounted Docker socket leads, also for docker run. Default: to meshd.',
+    description:
+      "Whether a Docker socket that the container mounts talks to meshd or to the node's own engine. You can also set this label with docker run. Default: meshd.",
     ...oneOf('meshd', 'engine'),
   },
   [pidLabel]: {

@@ -18,7 +18,7 @@ const values = `up to ${maxPorts} different ports separated by commas, such as 8
 export const httpRow: LabelRow<readonly number[]> = {
   section: 'Services',
   description:
-    'Calls of other services to these ports pass the ingress, which balances, drains and counts each request.',
+    'Declares that these ports speak HTTP. When other services call them, meshd balances, drains and counts each request instead of each connection.',
   values,
   parse: parsePorts,
   explain(text) {

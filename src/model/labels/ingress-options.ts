@@ -140,7 +140,7 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), {}),
     },
     'outage-timeout': {
-      description: 'Maximum time for which an idle client may be without network',
+      description: 'Closes an idle connection if its client is unreachable for this long',
       defaultValue: '5m',
       ...timeoutOption((outageTimeoutMs) => ({ outageTimeoutMs }), {}),
     },
@@ -150,7 +150,7 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       ...countOption((maxConnections) => ({ maxConnections })),
     },
     'max-connections-per-source': {
-      description: 'The same limit for one IPv4 address or one IPv6 /64',
+      description: 'Like max-connections, but for each IPv4 address or IPv6 /64',
       defaultValue: 'none',
       ...countOption((maxConnectionsPerSource) => ({ maxConnectionsPerSource })),
     },
@@ -161,12 +161,12 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       ...needsHttp,
     },
     'header-timeout': {
-      description: 'Maximum time for a request head, or for a TLS handshake',
+      description: 'Maximum time for a client to send its headers, or for a TLS handshake',
       defaultValue: '60s',
       ...timeoutOption((headTimeoutMs) => ({ headTimeoutMs })),
     },
     'body-timeout': {
-      description: 'Maximum time for which a client neither sends nor reads a body',
+      description: 'Maximum time for which a client may pause an upload or a download',
       defaultValue: '1h',
       ...timeoutOption((bodyTimeoutMs) => ({ bodyTimeoutMs })),
     },
@@ -176,7 +176,7 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       ...optionalTimeoutOption((uploadTimeoutMs) => ({ uploadTimeoutMs })),
     },
     'response-timeout': {
-      description: "Responds with 504 if the task's headers take longer",
+      description: 'Responds with 504 if the task takes longer to begin its response',
       defaultValue: 'none',
       ...optionalTimeoutOption((ms) => ({ responseTimeoutMs: ms === 0 ? null : ms })),
     },
@@ -187,12 +187,12 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
       ...timeoutOption((keepAliveTimeoutMs) => ({ keepAliveTimeoutMs })),
     },
     'max-header-size': {
-      description: 'Maximum size of the head of a request or a response',
+      description: 'Maximum size of all headers of a request or a response',
       defaultValue: '1m',
       ...sizeOption([1024, 1024 * 1024], (maxHeadBytes) => ({ maxHeadBytes }), '1k to 1m'),
     },
     'max-header-memory': {
-      description: "Refuses large request heads when the node's take this much",
+      description: 'Memory per node for request headers over 4 KiB; as it fills, they get 429',
       defaultValue: '128m',
       ...sizeOption([1024, 2 ** 36], (bytes) => ({ maxHeadMemoryBytes: bytes }), '1k to 64g'),
     },
@@ -213,11 +213,13 @@ const describeLimit = ({ description, defaultValue, note }: LimitRow): string =>
 export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions>>> = new Map(
   Object.entries<OptionRow>({
     protocol: {
-      description: 'With http, the ingress balances each request. Default: tcp.',
+      description:
+        'With tcp, the ingress picks a task for each connection. With http, it picks a task for each request. Default: tcp.',
       ...enumOption({ tcp: { protocol: 'tcp' }, http: { protocol: 'http' } }),
     },
     balance: {
-      description: 'How a task is picked. Default: the less loaded of two random tasks.',
+      description:
+        "How the ingress picks a task: the least busy task, each task in turn, or by the client's address. Default: the less loaded of two random tasks.",
       ...enumOption({
         least: { balance: 'least' },
         'round-robin': { balance: 'round-robin' },
@@ -229,12 +231,14 @@ export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions
       ...enumOption({ v1: { proxyProtocol: 'v1' }, v2: { proxyProtocol: 'v2' }, none: {} }),
     },
     'client-address': {
-      description: "Whether the task sees the client's address as the source. Default: keep.",
+      description:
+        "With keep, your program sees connections come from the client's own address. With hide, it sees the address of its network's gateway. Default: keep.",
       ...enumOption({ keep: { hidesClientAddress: false }, hide: { hidesClientAddress: true } }),
       parent: 'mesh.ingress.PORT.protocol=tcp',
     },
     listen: {
-      description: 'Listens only on these addresses, on the nodes that have them.',
+      description:
+        'Opens the port only on these addresses. A node that has none of them does not open the port.',
       ...listOption(
         (item) => (isBindableIp(item) ? canonicalIp(item) : null),
         'IP addresses such as 10.0.0.7,fd00::7 (unicast; no leading zeros, no IPv6 link-local)',
@@ -242,7 +246,8 @@ export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions
       ),
     },
     trust: {
-      description: "Proxies that may state their client's address. Default: none.",
+      description:
+        'Addresses of your own proxies or load balancers, which may tell meshd the address of the original client. Default: none.',
       ...orNone(
         listOption(
           (item) => (parseIpRange(item) === null ? null : item),
@@ -255,7 +260,8 @@ export const ingressOptions: ReadonlyMap<string, LabelRow<Partial<IngressOptions
       [...limitRows].map(([name, row]) => [name, { ...row, description: describeLimit(row) }]),
     ),
     'access-log': {
-      description: "Writes requests to the node's log. Default: none.",
+      description:
+        "Writes all requests, or a random share of them, to the node's log. Default: none.",
       ...orNone({
         parse: (value) => {
           const every = value === 'all' ? '1' : /^1\/([1-9]\d{0,6})$/.exec(value)?.[1]

@@ -23,7 +23,8 @@ const besideRoute = { section: 'Sites', parent: routeLabel } as const
 export const routeOptionLabels: LabelRows<RouteOptionValues> = {
   [passwordLabel]: {
     ...besideRoute,
-    description: 'Its sites admit only these users, by HTTP Basic authentication.',
+    description:
+      "Visitors of the service's sites must log in as one of these users, with HTTP Basic authentication.",
     values: 'NAME:HASH from htpasswd, or several separated by commas',
     isSecret: true,
     parse(text) {
@@ -38,7 +39,7 @@ export const routeOptionLabels: LabelRows<RouteOptionValues> = {
   },
   [allowLabel]: {
     ...besideRoute,
-    description: 'Its sites admit only clients with these addresses.',
+    description: "Only clients with these addresses can visit the service's sites.",
     values: 'addresses or CIDRs separated by commas',
     parse(text) {
       const ranges = parseList(text, /./)
@@ -51,13 +52,15 @@ export const routeOptionLabels: LabelRows<RouteOptionValues> = {
   },
   [middlewaresLabel]: {
     ...besideRoute,
-    description: 'The middlewares of its sites. They run after the allow list and the password.',
+    description:
+      "Middlewares for the service's sites. They run after the checks of mesh.route.allow and mesh.route.password.",
     values: 'names such as login@file, separated by commas',
     parse: (text) => parseList(text, /^[^\s@\p{Cc}]+(?:@\w+)?$/u),
   },
   [redirectLabel]: {
     ...besideRoute,
-    description: 'Other names, such as www.example.com, that redirect to its first host.',
+    description:
+      'Redirects these host names, such as www.example.com, to the first host in mesh.route.',
     values: 'host names without wildcards, separated by commas',
     parse(text) {
       const hosts = parseList(text.toLowerCase(), /^[^*]/)?.map((host) => host.replace(/\.$/, ''))

@@ -74,12 +74,14 @@ const rows = {
   },
   'mesh.job.concurrency': {
     ...option,
-    description: 'What happens if the last run is still active. Default: forbid.',
+    description:
+      'If a run is due while the previous run is still active, forbid skips the new run, replace stops the previous run, and allow lets both run. Default: forbid.',
     ...oneOf('forbid', 'replace', 'allow'),
   },
   'mesh.job.missed': {
     ...option,
-    description: 'What happens if a run was missed. Default: run.',
+    description:
+      'Whether to start a run late or to skip it, if the cluster had no leader when the run was due. Default: run.',
     ...oneOf('run', 'skip'),
   },
 } satisfies LabelRows

@@ -67,13 +67,13 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   'mesh.drain': {
     section: 'Services',
     description:
-      'How long open connections may continue before a task is stopped. Default: 10s, but the last task does not wait for WebSockets and event streams.',
+      "How long a task may finish its open connections before it is stopped. Default: 10s. Unless you set this label, the service's last task closes WebSockets and event streams at once.",
     ...duration,
   },
   'mesh.update.deadline': {
     section: 'Services',
     description:
-      'How long a new task may take to start in an update. Default: 10m, or 60s while it is refused for answering 404 or 500.',
+      "How long a new task may take to become ready before the update fails. Default: 10m, or 60s if the task answers the site's first page with 404 or 500.",
     ...duration,
   },
   [jobTimeoutLabel]: {
@@ -85,14 +85,14 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   'mesh.reschedule': {
     section: 'Services',
     description:
-      'How long a node must be silent before its tasks are replaced; with none they never are. Default: 15s, three periods of --dispatcher-heartbeat.',
+      "How long a node must be unreachable before this service's tasks there are replaced on other nodes. With none, they wait for the node. Default: 15s, which is three times --dispatcher-heartbeat.",
     values: 'none, or a duration such as 5s or 10m',
     parse: (text) => (text === 'none' ? Infinity : parseDuration(text)),
   },
   'mesh.discovery': {
     section: 'Services',
     description:
-      'With started, tasks.NAME and task names also list tasks that are not yet healthy. Default: healthy.',
+      'With started, DNS also returns tasks that are not yet healthy for tasks.NAME and for task names. Use it if tasks must find each other to become healthy. Default: healthy.',
     ...oneOf('healthy', 'started'),
   },
   [callersLabel]: callersRow,
@@ -106,14 +106,14 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   [ignoreBypassLabel]: {
     section: 'Services',
     description:
-      'These routes, ports and networks bypass a guard on purpose, and get no warning. The label itself opens nothing.',
+      'meshd warns you if a port that has a password or login can also be reached without it. List the routes, ports and networks that bypass it on purpose. The label opens nothing.',
     values: 'routers, sites of mesh.route, published ports or networks, separated by commas',
     parse: (text) => parseList(text, /^\S+$/),
   },
   'mesh.prefer': {
     section: 'Services',
     description:
-      "Virtual IPs, published ports and routes use a ready task on the caller's node (local), or on a node with the caller's value of that node label, if there is one. Default: any.",
+      'Sends traffic to a nearby task if one is ready. With local, that is a task on the same node. With node.labels.zone, it is a task on a node with the same value of zone. Default: any.',
     values: 'any, local or node.labels.NAME',
     parse(text) {
       const nodeLabel = /^node\.labels\.([^\s=]+)$/.exec(text)?.[1]
@@ -122,7 +122,8 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [routeLabel]: {
     section: 'Sites',
-    description: 'Publishes a site over HTTPS.',
+    description:
+      'Serves a port of the container as a site over HTTPS. For example, shop.example.com:80 sends the requests for that host to port 80.',
     values: 'HOST[/PREFIX]:PORT, or several separated by commas',
     parse(text) {
       const parsed = parseMeshRoutes(text)
@@ -135,25 +136,27 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   },
   [shareLabel]: {
     section: 'Sites',
-    description: 'Their routes may lead to the guarded tasks of this service, and have its hosts.',
+    description:
+      'Lets those stacks, projects or services add their own routes to this service even if it has a password or another check, and lets them use its host names.',
     values: 'names of stacks, Compose projects or services separated by commas, or *',
     parse: (text) => parseList(text, /^(?:\*|\w[\w.-]*)$/),
   },
   [separatorsLabel]: {
     section: 'Sites',
     description:
-      'With allow, its routes get paths with %2F and %5C on a host with a guarded path rule too. Default: refuse.',
+      'If a path of a host is protected, as by a password on /admin, the edge refuses paths with %2F or %5C on that host. Set allow if your application needs them, as GitLab does. Default: refuse.',
     ...oneOf('allow', 'refuse'),
   },
   [sanitizePathLabel]: {
     section: 'Sites',
     description:
-      'With false, its tasks get paths with their //, . and .. segments, as S3 keys need. Default: true.',
+      'The edge cleans up //, . and .. in a path. Set false if your application needs the path unchanged, as an S3 server does. Default: true.',
     ...trueOrFalse,
   },
   'mesh.volume.cache': {
     section: 'Volumes',
-    description: 'Mounts whose data may be lost, so that they get no home.',
+    description:
+      'Mounts whose data you can afford to lose. They do not tie the task to a node, and are not backed up.',
     values: 'all, or mount targets such as /cache,/tmp/build',
     parse: (text) =>
       text === 'all'
@@ -163,13 +166,13 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
   [onDrainLabel]: {
     section: 'Volumes',
     description:
-      'With stay, a drain stops the task and leaves its volumes where they are. Default: move.',
+      'When you drain a node, move takes the task and its volumes to another node, and stay stops the task and leaves the volumes in place. Default: move.',
     ...oneOf('move', 'stay'),
   },
   [stoppedLabel]: {
     section: 'Services',
     description:
-      'With true, the service has no tasks. meshctl swarm import and service stop set it.',
+      'With true, the service runs no tasks. The commands meshctl service stop and meshctl swarm import set this label for you.',
     ...trueOrFalse,
   },
 }

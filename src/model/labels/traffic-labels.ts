@@ -102,13 +102,14 @@ const rows = {
   [canaryLabel]: {
     section,
     description:
-      'Updates go through these steps, such as 10%:2m,50%:2m (also written auto). A step without a time waits for meshctl service promote.',
+      'Shifts traffic to a new version in steps. For example, 10%:2m,50%:2m (or auto) gives it 10 % for two minutes, then 50 % for two more. A step without a time waits for meshctl service promote.',
     values: 'auto, or up to 20 steps with rising shares, such as 10%:2m,50%:2m or 0%,100%:5m',
     parse: parseSteps,
   },
   [canaryCheckLabel]: {
     section,
-    description: 'What rolls a canary back. Default: errors,latency.',
+    description:
+      'What meshd compares between the old and the new version. If the new version does worse, it is rolled back. Default: errors,latency.',
     values: 'errors,latency, errors or none',
     parse(text) {
       const sorted = text.replaceAll(' ', '').split(',').sort().join(',')
@@ -124,7 +125,8 @@ const rows = {
   },
   [sleepNeedsLabel]: {
     section,
-    description: 'Services that wake with this one and stay awake while it is.',
+    description:
+      'Other services, such as a database, that wake together with this service and stay awake as long as it does.',
     values: 'names of services separated by commas',
     parse: (text) => parseList(text, /^\w[\w-]*$/, maxListItems),
     parent: sleepLabel,
@@ -132,7 +134,7 @@ const rows = {
   [sleepIgnoreLabel]: {
     section,
     description:
-      'Requests that are not traffic: paths, where a final * matches any rest, and monitor:TEXT or crawler:TEXT for a User-Agent that contains the text. While the service sleeps, a crawler gets 503 and the others 200.',
+      'Requests that neither wake the service nor keep it awake, such as those of an uptime monitor.',
     values:
       'paths and user agents separated by commas, such as /health,/status/*,monitor:Uptime-Kuma,crawler:Googlebot',
     parse: parseIgnored,
@@ -140,13 +142,14 @@ const rows = {
   },
   [sleepTimeoutLabel]: {
     section,
-    description: 'How long a client is held while the service wakes. Default: 60s.',
+    description: 'How long a client may have to wait while the service wakes. Default: 60s.',
     ...period,
     parent: sleepLabel,
   },
   [scaleLabel]: {
     section,
-    description: 'The range of replicas in which the service follows its load, such as 2-10.',
+    description:
+      'Turns on autoscaling. With 2-10, meshd runs between 2 and 10 replicas, depending on the load.',
     values: `a range within 1-${maxReplicas}, such as 2-10; ${sleepLabel} scales to zero`,
     parse(text) {
       const [, min = 0, max = 0] = /^(\d+)-(\d+)$/.exec(text)?.map(Number) ?? []
@@ -171,7 +174,7 @@ const rows = {
   'mesh.scale.cpu': {
     section,
     description:
-      'The cores that one task should use, or a percentage of its limit or else of one core. Default without any goal: 70%.',
+      "The CPU that one task should use. A percentage refers to the task's CPU limit, or to one core if it has no limit. Default, if you set no other goal: 70%.",
     values: 'a number of cores such as 0.5, or a percentage such as 70%',
     parse: parseCpu,
     parent: scaleLabel,
@@ -179,7 +182,7 @@ const rows = {
   [rebalanceLabel]: {
     section,
     description:
-      'With true, tasks move to emptier nodes by themselves. Default: as cluster update --rebalance has set it, at first false.',
+      "With true, meshd moves the service's tasks to emptier nodes automatically. Default: the value of meshctl cluster update --rebalance, which is false in a new cluster.",
     ...trueOrFalse,
   },
 } satisfies LabelRows

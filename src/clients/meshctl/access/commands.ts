@@ -4,8 +4,8 @@ import type { WithSession } from '../session/session.ts'
 import { listAccess } from './access.ts'
 
 const help = `
-A Compose project counts as a stack. The list follows from the cluster's
-settings, and does not know your firewall.
+You can name a Compose project like a stack. The list is computed from the
+cluster's settings, and does not take your firewall into account.
 
 Examples:
   meshctl access shop
@@ -15,7 +15,9 @@ Examples:
 export function addAccessCommand(program: Command, withSession: WithSession): void {
   program
     .command('access [service|stack|container]')
-    .description('List every way to each service, with who can use it and its guards')
+    .description(
+      'List how each service can be reached, by whom, and which passwords or other checks protect it',
+    )
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', help)
     .action(withSession(listAccess))

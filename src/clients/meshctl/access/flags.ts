@@ -6,6 +6,6 @@ export const checkOptions: readonly Option[] = [
   ...booleanOptions('--dry-run', 'Show the effects and the risks, and change nothing'),
   repeatedOption(
     '--accept <id>',
-    'Accept one risk to a site or a guard, by the id that the command prints',
+    'Continue despite a risk that stopped the command, such as a site that would lose its password; the error prints the id',
   ),
 ]

@@ -6,7 +6,7 @@ import { printListing, type ListingOptions } from '../output/listing.ts'
 import { printWarnings, removeEach, type Session, type WithSession } from '../session/session.ts'
 
 const examples = `
-It works where a machine may claim an address by ARP or NDP, which most clouds forbid.
+Your network must let a machine claim an address by ARP or NDP. Most clouds do not.
 
 Examples:
   meshctl address add 192.168.1.50
@@ -16,10 +16,12 @@ Examples:
 export function addAddressCommands(program: Command, withSession: WithSession): void {
   const address = program
     .command('address')
-    .description('Manage floating addresses, which move to another node when theirs fails')
+    .description('Manage floating IP addresses, which move to another node if their node fails')
   address
     .command('add <ip>')
-    .description("Add an unused address of the nodes' subnet, and wait until a node holds it")
+    .description(
+      "Make an unused IP address of your nodes' subnet a floating address, and wait until a node has taken it",
+    )
     .option(
       '--constraint <constraint>',
       "Use only nodes that meet this placement constraint (default: the edge's constraints)",
@@ -28,7 +30,9 @@ export function addAddressCommands(program: Command, withSession: WithSession): 
     .addHelpText('after', examples)
     .action(withSession(addAddress))
   withFormatFlags(address.command('ls'), 'the addresses')
-    .description('List floating addresses, with their holders and candidates')
+    .description(
+      'List floating addresses, with the node that has each and the nodes that could take it over',
+    )
     .action(withSession(listAddresses))
   address
     .command('move <address> <node>')

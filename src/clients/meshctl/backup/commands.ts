@@ -6,7 +6,8 @@ import { listBackups, requestAndWait } from './backups.ts'
 import { printDump, printPasswords } from './by-hand.ts'
 import { addTarget, listTargets, removeTargets, updateTarget } from './targets.ts'
 
-const secretHelp = 'The secret with the S3 credentials and any private CA, or the private SSH key'
+const secretHelp =
+  'Name of a secret that holds the private SSH key, or the S3 credentials and any private CA certificate'
 
 const targetExamples = `
 Examples:
@@ -31,17 +32,26 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
   const target = backup.command('target').description('Manage the places that hold backups')
   target
     .command('add <name> <address>')
-    .description("Back up every kept volume and the cluster's state to S3, SFTP or a node")
+    .summary('Add a place for backups: S3, SFTP or a node')
+    .description(
+      "Add a place for backups: an S3 bucket, an SFTP server or a node. meshd then backs up the cluster's state there, and each volume that has a home (see `meshctl volume --help`).",
+    )
     .option('--secret <name>', secretHelp)
     .option('--schedule <cron>', 'When to back up, as for mesh.job.schedule (default: @daily)')
     .option('--timezone <zone>', 'The time zone of the schedule (default: UTC)')
-    .option('--password-file <file>', 'The password of existing backups; - reads standard input')
+    .option(
+      '--password-file <file>',
+      'File with the password of backups that are already at this address, or - for standard input',
+    )
     .addHelpText('after', targetExamples)
     .action(withSession(addTarget))
   target
     .command('update <name>')
     .description('Change a target, and keep its password and its list of backups')
-    .option('--address <address>', 'The new place; the same SFTP address accepts a new host key')
+    .option(
+      '--address <address>',
+      "New address of the target; pass the same SFTP address again to accept the server's new host key",
+    )
     .option('--secret <name>', secretHelp)
     .option('--schedule <cron>', 'When to back up, as for mesh.job.schedule')
     .option('--timezone <zone>', 'The time zone of the schedule')
@@ -51,14 +61,17 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
     .action(withSession(listTargets))
   target
     .command('rm <target...>')
-    .description('Stop backing up to targets, and forget their passwords; the backups stay there')
+    .description(
+      'Stop backing up to targets. The backups are not deleted, but meshd forgets their passwords.',
+    )
     .option('-y, --yes', 'Do not ask for confirmation')
     .action(withSession(removeTargets))
 
   backup
     .command('ls [stack|service|volume]')
+    .summary('List backups and their status')
     .description(
-      'Show the state of all backups, or list those of a stack, a service, a volume or "cluster"',
+      'Show the status of all backups. With a name, list the backups of that stack, service or volume; the name "cluster" lists those of the cluster\'s state.',
     )
     .option('--target <name>', 'Only on this target')
     .option('-q, --quiet', 'Print only IDs')
@@ -67,34 +80,43 @@ export function addBackupCommands(program: Command, withSession: WithSession): v
 
   backup
     .command('run [stack|service|volume]')
-    .description("Back up a stack, a service, a volume or everything now, and the cluster's state")
+    .summary('Take a backup now')
+    .description(
+      "Back up a stack, a service or a volume now (default: everything). The cluster's state is backed up too.",
+    )
     .option('--target <name>', 'Only to this target')
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(requestAndWait.bind(null, 'backup')))
   backup
     .command('verify [stack|service|volume]')
+    .summary('Test that a backup can be restored')
     .description(
-      'Restore the newest backup of a stack, a service, a volume or everything as a trial',
+      'Test that the newest backup of a stack, a service or a volume can be restored (default: everything). Your live data is not changed.',
     )
     .option('--target <name>', 'Only from this target')
     .addOption(
-      new Option('--accept <id>', 'Accept that the backup has lost most of its size').choices([
-        'backup:size',
-      ]),
+      new Option(
+        '--accept <id>',
+        'Confirm that a backup is right although it is much smaller than the one before',
+      ).choices(['backup:size']),
     )
     .option('-d, --detach', 'Do not wait for the result')
     .action(withSession(requestAndWait.bind(null, 'verify')))
 
   backup
     .command('dump <volume>')
-    .description('Print the stored output of mesh.backup.dump, and its age on standard error')
+    .summary('Print a stored database dump')
+    .description(
+      "Print a dump that the command in the label mesh.backup.dump has made. The dump's age goes to standard error.",
+    )
     .option('--at <time>', backupTimeHelp)
     .option('--target <name>', 'Only from this target')
     .action(withSession(printDump))
   backup
     .command('password <stack|service|volume>')
+    .summary('Print what restic needs to read the backups')
     .description(
-      'Print the repositories of a stack, a service, a volume or "cluster" with their passwords, for restic',
+      'Print the repositories and passwords with which restic can read the backups of a stack, a service, a volume or "cluster"',
     )
     .option('--target <name>', 'Only on this target')
     .option('-q, --quiet', 'Print only passwords')

@@ -12,16 +12,18 @@ import {
 import { exportCertificate } from './export.ts'
 
 const addHelp = `
-One PEM file may hold both the certificate and its key. It replaces your earlier
-certificate for the same names. meshd renews only those of an acme.json.
+The certificate and its key may be in one PEM file. The new certificate replaces
+one that you added earlier for the same names. meshd renews the certificates from
+an acme.json, but you must renew a certificate from PEM files yourself.
 
 Examples:
   meshctl cert add fullchain.pem privkey.pem
   meshctl cert add acme.json`
 
 const exportHelp = `
-A host name selects the certificate that the edge serves for it. Without a key
-file, the one file gets both parts. Files that are up to date are not touched.
+If you pass a host name, you get the certificate that the edge serves for that
+name. If you name no key file, the key is written to the chain file too. A file
+that is already up to date is not rewritten.
 
 Example:
   meshctl cert export mail.example.com fullchain.pem privkey.pem`
@@ -36,9 +38,12 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
   cert
     .command('add <certificate> [key]')
     .description(
-      "Add your own certificate from PEM files, or take over those of Traefik's acme.json",
+      "Add your own certificate from PEM files, or import the certificates in Traefik's acme.json",
     )
-    .option('--default', 'Also serve it for names without a certificate')
+    .option(
+      '--default',
+      'Also use this certificate for host names that have no certificate of their own',
+    )
     .addHelpText('after', addHelp)
     .action(withSession(addCertificate))
   withFormatFlags(cert.command('ls'), 'IDs')
@@ -56,7 +61,7 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .action(withSession(exportCertificate))
   cert
     .command('renew <certificate...>')
-    .description('Order certificates now, also before they are due or after a failure')
+    .description('Order certificates now, even if they are not due or their last order failed')
     .action(withSession(renewCertificates))
   cert
     .command('rotate-account')
@@ -65,7 +70,9 @@ export function addCertCommands(program: Command, withSession: WithSession): voi
     .action(withSession(rotateAccount))
   cert
     .command('rm <certificate...>')
-    .description('Remove certificates (a name that a route requests is ordered again)')
-    .option('-y, --yes', 'Do not ask before a certificate of `cert add` is removed')
+    .description(
+      'Remove certificates; if a route still requests a certificate for a name, meshd orders a new one',
+    )
+    .option('-y, --yes', 'Do not ask before removing a certificate that you added with `cert add`')
     .action(withSession(removeCertificates))
 }

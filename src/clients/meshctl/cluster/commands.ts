@@ -8,9 +8,9 @@ import { clusterOptions, withSpecOptions } from '../flags/cluster-flags.ts'
 import { listSettings, updateCluster } from './settings.ts'
 
 const settingsHelp = `
-It lists the settings of the cluster and the edge, the default limits
-of HTTP ports, the settings that each node was given, and the mesh.* labels of
-services. It shows no secrets. The table shortens long values.
+The list has the settings of the cluster and of the edge, the default limits of
+HTTP ports, the settings that you gave each node, and the mesh.* labels of your
+services. It has no secrets. The table shortens long values.
 
 Example:
   meshctl cluster settings --format '{{.Scope}}: {{.Name}}={{.Value}}'`
@@ -23,13 +23,15 @@ Services and other objects that were created after the snapshot are removed.
 Not restored: membership and roles (nodes that left must join again), the
 cluster's CA, and the contents of volumes.
 
-It first lists what changes, and asks. A snapshot of another cluster needs
-an empty cluster, which keeps its own ID, tokens and nodes.`
+The command lists the changes, and asks you before it makes them. You can restore
+the snapshot of another cluster only into an empty cluster, which keeps its own
+ID, join tokens and nodes.`
 
 const recoverHelp = `
-Run it on a new, empty cluster, after its nodes have joined. A node gets the
-labels and volumes of the former node of its name. No service starts before its
-data has arrived. The command can be repeated, and then does what is missing.
+Create a new, empty cluster, join all nodes, and then run this command. Each node
+gets the labels and volumes of the former node with the same name. No service
+starts before its data is restored. If you repeat the command, it does only what
+is still missing.
 
 Example:
   meshctl cluster recover s3:s3.example.com/backups --credentials s3.env`
@@ -44,7 +46,7 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .action(withSession(updateCluster))
   cluster
     .command('settings')
-    .description('List all settings in effect, and where each is changed')
+    .description('List all settings that are in effect, and how to change each')
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', settingsHelp)
     .action(withSession(listSettings))
@@ -52,9 +54,10 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .command('prune')
     .summary('Remove unused images and the containers of ended tasks on all nodes')
     .description(
-      'Remove, on all nodes, the images that meshd pulled and no longer needs, and the containers ' +
-        'of ended tasks with their logs. The current and the previous image of each service, your ' +
-        'own images, the last containers of sleeping services and all named volumes stay.',
+      'Free disk space on all nodes. This removes the images that meshd pulled and no ' +
+        'longer needs, and the containers of ended tasks with their logs. It keeps the ' +
+        'current and the previous image of each service, the images that you pulled or built ' +
+        'yourself, the last containers of sleeping services, and all named volumes.',
     )
     .option('--dry-run', 'Only list what would be removed')
     .option('-y, --yes', 'Do not ask for confirmation')
@@ -68,7 +71,7 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .command('snapshot')
     .description('Save and restore snapshots of the cluster state')
   withFormatFlags(snapshot.command('ls'), 'IDs')
-    .description('List the recent snapshots that this manager keeps by itself')
+    .description('List the recent snapshots that this manager has saved automatically')
     .action(withSession(listSnapshots))
   snapshot
     .command('save <file>')
@@ -78,7 +81,11 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
   snapshot
     .command('restore <file|id>')
     .description('Restore the cluster state from a file, or from a snapshot that `ls` lists')
-    .option('--accept <id>', 'Accept the snapshot of another cluster, as snapshot:foreign', collect)
+    .option(
+      '--accept <id>',
+      'Pass snapshot:foreign to restore the snapshot of another cluster',
+      collect,
+    )
     .option('--dry-run', 'Show what would change, and change nothing')
     .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText('after', restoreHelp)
@@ -89,14 +96,17 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
     .description('Restore the state and all volumes of a lost cluster from its backup target')
     .option(
       '--credentials <file>',
-      "The content of the target's secret: S3 credentials or a private SSH key",
+      'File with the S3 credentials or the private SSH key for the backup target',
     )
     .option(
       '--password-file <file>',
-      "The target's password; - reads standard input (default: ask)",
+      "File with the backup target's password, or - for standard input (default: ask)",
     )
     .option('--at <time>', backupTimeHelp)
-    .option('--drill', 'Never write to the target, because the original cluster still uses it')
+    .option(
+      '--drill',
+      'Rehearse a recovery: never write to the backup target, which the original cluster still uses',
+    )
     .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText('after', recoverHelp)
     .action(withSession(recoverCluster))

@@ -20,7 +20,9 @@ export function addContextCommands(program: Command, _: WithSession, local: Loca
 
   context
     .command('create <name> <endpoint...>')
-    .description('Save endpoints (unix://, tcp:// or ssh://), which are tried in order')
+    .description(
+      'Save a connection to a cluster under a name; its endpoints (unix://, tcp:// or ssh://) are tried in order',
+    )
     .addHelpText(
       'after',
       '\nA tcp:// endpoint needs --tls-dir.\n\nExample:\n  meshctl context create prod ssh://me@node1 ssh://me@node2',

@@ -28,7 +28,10 @@ function addGroup(kind: DataKind, program: Command, withSession: WithSession): v
     .command('create <name> <file>')
     .description(`Create a ${kind} from a file, or from standard input if the file is -`)
     .option('-l, --label <key=value>', `Add a ${kind} label`, collect)
-    .option('--template-driver <driver>', 'golang expands the data as a template for each task')
+    .option(
+      '--template-driver <driver>',
+      'With golang, the data is a Go template that is filled in for each task',
+    )
     .showHelpAfterError(fileHint)
     .action(withKind(createData))
   withListFlags(group.command('ls').description(`List ${kind}s`)).action(withKind(listData))

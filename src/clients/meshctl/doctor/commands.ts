@@ -28,8 +28,8 @@ export function addDoctorCommands(program: Command, withSession: WithSession): v
     .command('doctor')
     .description('Check every node, and explain how to repair what is wrong')
     .addOption(new Option('--format <format>', 'Output format').choices(['text', 'json']))
-    .option('--strict', 'Exit with 8 after warnings too')
-    .option('--verbose', 'Also list each check, with what it has covered and what not')
+    .option('--strict', 'Exit with 8 for warnings too, and not only for errors')
+    .option('--verbose', 'Also list each check, with what it did and did not cover')
     .addOption(bundleOption.conflicts(['format', 'strict']))
     .addHelpText('after', `${doctorHelp}\n${bundleHelp}`)
     .action(

@@ -4,10 +4,12 @@ import type { WithSession } from '../session/session.ts'
 
 const importHelp = `
 Name Traefik's container or service, or the Compose or stack files that define
-it. If they define several, add the name of the service. Run it on Traefik's
-machine, which has the mounted files. Only --switch and --back change Traefik;
-they are for a container of Compose or docker run, and can be repeated after an
-interruption.
+it. If the files define several Traefiks, add the name of the service. Run the
+command on Traefik's machine, because it reads the files that Traefik mounts.
+
+Your Traefik is not changed unless you pass --switch or --back. These two flags
+work for a Traefik that was started by Compose or docker run. If the command is
+interrupted, run it again.
 
 Examples:
   meshctl edge import compose.yaml --dry-run
@@ -26,12 +28,17 @@ export function addEdgeImportCommand(program: Command, withSession: WithSession)
     .option('--dry-run', 'Report what would be imported and what would differ, and change nothing')
     .option(
       '--switch',
-      'Compare both proxies, stop Traefik, and take its ports, names and addresses',
+      'Compare the edge with Traefik, then stop Traefik and take over its ports, names and addresses',
     )
     .option('--back', 'Undo the switch: disable the edge, and start Traefik')
     .option('-y, --yes', 'Do not ask before a switch')
     .option('--timeout <duration>', 'Maximum time for a site to work after a switch (default: 15s)')
-    .addOption(repeatedOption('--accept <id>', 'Accept one risk, by the id that the import prints'))
+    .addOption(
+      repeatedOption(
+        '--accept <id>',
+        'Continue despite a risk that stopped the import; the error prints the id',
+      ),
+    )
     .addOption(
       repeatedOption(
         '--entrypoint-add <name=port[/udp]>',

@@ -13,7 +13,7 @@ export const aliasKeysHelp = `  network=NAME
   name=NAME
       A name that leads to the edge; repeat it for more names
   address=IP
-      A fixed address on a bridge network, from which the edge also dials
+      A fixed address on a bridge network; the edge also connects from it
   port=ENTRYPOINT:PORT
       The port of an entry point at the alias (default: its own port)`
 

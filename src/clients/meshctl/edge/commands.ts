@@ -17,9 +17,13 @@ Examples:
 
 /** Declares `meshctl edge` and `meshctl route` with their subcommands. */
 export function addEdgeCommands(program: Command, withSession: WithSession): void {
-  const edge = program.command('edge').description('Manage host routing and HTTPS')
+  const edge = program
+    .command('edge')
+    .description('Manage the edge, the built-in reverse proxy for host routing and HTTPS')
   withOptions(edge.command('enable'), enableOptions())
-    .description('Open the entry points; `edge update` changes their settings')
+    .description(
+      'Start serving routes, by default on ports 80 and 443; `edge update` changes the settings',
+    )
     .addHelpText('after', '\nExample:\n  meshctl edge enable --acme-email ops@example.com')
     .showHelpAfterError('try: `meshctl edge update` has the other settings, also before `enable`')
     .action(withSession(enableEdge))
@@ -27,7 +31,10 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
     .description('Change the settings of the edge, also before it is enabled')
     .addHelpText('after', updateHelp)
     .action(withSession(updateEdge))
-  edge.command('disable').description('Close the entry points').action(withSession(disableEdge))
+  edge
+    .command('disable')
+    .description('Stop serving routes, and close the ports of the edge')
+    .action(withSession(disableEdge))
   edge
     .command('inspect')
     .description('Show the settings of the edge')
@@ -36,11 +43,11 @@ export function addEdgeCommands(program: Command, withSession: WithSession): voi
 
   withOptions(edge.command('apply [file|folder]'), checkOptions)
     .description(
-      "Replace the NAME@file routers, services and middlewares with those of Traefik's dynamic files",
+      "Load Traefik's dynamic configuration files. They replace all routers, services and middlewares named NAME@file.",
     )
     .option(
       '--watch',
-      'Keep running, and apply each change; a broken file keeps the last routes. Without a path, follow the files of the imported Traefik',
+      'Keep running, and apply each change of the files; if a file is broken, the previous routes stay. Without a path, watch the files of the Traefik that you imported',
     )
     .action(
       withSession(async (session, path: string | undefined, flags: object) =>

@@ -30,14 +30,17 @@ export const updateOptions = (): Option[] => [
   ),
   repeatedOption(
     '--entrypoint-add <name=port[/udp]>',
-    'Add an entry point, or change its port (default: web=80,websecure=443); a final /internal opens it only at aliases',
+    'Add an entry point, or change its port (default: web=80,websecure=443); append /internal to open it only to containers, through --alias-add',
   ),
   repeatedOption('--entrypoint-rm <name>', 'Remove an entry point'),
-  repeatedOption('--entrypoint-opt <name.key=value>', 'Set a default of an entry point; see below'),
+  repeatedOption(
+    '--entrypoint-opt <name.key=value>',
+    'Set an option for all routers of an entry point; see below',
+  ),
 
   valueOption(
     '--default-rule <template>',
-    "Rule for routers without one, as Traefik's defaultRule",
+    "Rule for routers that have no rule of their own, like Traefik's defaultRule",
   ),
   repeatedOption(
     '--services-opt <key=value>',
@@ -46,38 +49,44 @@ export const updateOptions = (): Option[] => [
 
   repeatedOption(
     '--trust <cidr>',
-    'Accept X-Forwarded-* fields from these proxies, and from containers only if their subnet is named exactly (none: from no proxy)',
+    'Trust the X-Forwarded-* headers of proxies at these addresses, or none; to trust containers, name their exact subnet',
   ),
   repeatedOption(
     '--trust-proxy-protocol <cidr>',
-    'Accept PROXY headers from these proxies (none: from no proxy)',
+    'Accept the PROXY protocol from proxies at these addresses, or none',
   ),
 
   valueOption(
     '--access-log <format>',
     "Log requests to a file on each node, in Traefik's format: common, json or none",
   ),
-  valueOption('--ping <entrypoint>', 'Answer /ping there even if a route matches (none: nowhere)'),
+  valueOption(
+    '--ping <entrypoint>',
+    'Answer /ping on this entry point even if a route matches the request; none turns that off',
+  ),
 
   repeatedOption(
     '--reach-add <destination>',
-    "Let routes lead beyond Traefik's networks: to a network, to localhost[:PORT], or anywhere (unlimited)",
+    'After an import, let routes reach more than your Traefik could: a network by name, localhost[:PORT], or unlimited',
   ),
   repeatedOption('--reach-rm <destination>', 'Remove a destination of --reach-add'),
 
   repeatedOption(
     '--alias-add <key=value,...>',
-    'Answer at names and addresses on a network, or replace them; see below',
+    'Let containers on a network reach the edge by a name or an address; replaces the earlier alias there; see below',
   ),
   repeatedOption('--alias-rm <key=value,...>', 'Remove the alias with this network and node'),
 
-  repeatedOption('--containers-add <node>', "Route to a node's stand-alone containers"),
+  repeatedOption(
+    '--containers-add <node>',
+    "Serve the routes in the labels of a node's stand-alone containers, such as those of docker compose",
+  ),
   repeatedOption('--containers-opt <key=value>', 'Set an option of --containers-add; see below'),
   repeatedOption('--containers-rm <node>', "Stop routing to a node's stand-alone containers"),
 
   ...booleanOptions(
     '--fallback-rm',
-    "Stop passing hosts to a Swarm's Traefik, if the Swarm is gone",
+    "Stop forwarding requests to the Swarm's Traefik, as `swarm import` has set up; use this if the Swarm is gone",
   ),
   repeatedOption('--limit <name=value>', 'Set a timeout or a limit; see below'),
 ]
@@ -97,13 +106,33 @@ const dnsKeysHelp = Object.entries(acmeDnsKeys).map(
 
 /** The keys of `--entrypoint-opt`, each with its field, the form of its value, and its help. */
 const entryPointKeys = {
-  middlewares: ['Middlewares', 'LIST', "Run before each router's own, such as login@file"],
+  middlewares: [
+    'Middlewares',
+    'LIST',
+    'Run these before the middlewares of each router, such as login@file',
+  ],
   tls: ['Tls', 'BOOLEAN', 'Use TLS for routers without a tls label'],
-  'tls-options': ['TlsOptions', 'NAME', 'TLS options of the dynamic file for those routers'],
-  domains: ['Domains', 'LIST', 'Names to certify for those routers, such as *.example.com'],
-  'redirect-to': ['RedirectTo', 'NAME|:PORT', 'Redirect every cleartext request to HTTPS there'],
-  'as-default': ['AsDefault', 'BOOLEAN', 'Routers that name no entry point get only such ones'],
-  'other-name': ['OtherName', 'NAME', 'Another name by which routers may refer to it'],
+  'tls-options': [
+    'TlsOptions',
+    'NAME',
+    'Use these TLS options of the dynamic file for routers without a tls label',
+  ],
+  domains: [
+    'Domains',
+    'LIST',
+    'Certificate names for routers without a tls label, such as *.example.com',
+  ],
+  'redirect-to': [
+    'RedirectTo',
+    'NAME|:PORT',
+    'Redirect all plain HTTP requests to HTTPS on this entry point or port',
+  ],
+  'as-default': [
+    'AsDefault',
+    'BOOLEAN',
+    'Routers that name no entry point use only those where this is true',
+  ],
+  'other-name': ['OtherName', 'NAME', 'A second name that routers can use for this entry point'],
   'ambiguous-headers': [
     'AmbiguousHeaders',
     'delete|reject|none',
@@ -117,10 +146,11 @@ const entryPointKeysHelp = Object.entries(entryPointKeys).map(
 
 /** The text after the flags of `edge update`. */
 export const updateHelp: string = `
-Settings without a flag stay as they are, and an empty value returns one to its
-default. --constraint and --trust replace their lists.
+Only the settings that you name are changed. An empty value resets a setting to
+its default. --constraint and --trust replace the whole earlier list.
 
-Limits and their defaults, which an HTTP port has as mesh.ingress.PORT.NAME:
+Names for --limit, with their defaults. For a published HTTP port, set the same
+limits with the label mesh.ingress.PORT.NAME:
 ${limitsHelp.join('\n')}
 
 Keys of --entrypoint-opt:
@@ -131,9 +161,9 @@ ${aliasKeysHelp}
 
 Keys of --services-opt and --containers-opt, as in Traefik's providers:
   exposed-by-default=true|false
-      Expose all that is on the network without traefik.enable=true (default: false)
+      Also expose what is on the network but lacks traefik.enable=true (default: false)
   network=NAME
-      Dial on this network, unless a label of Traefik names another network
+      Connect over this network, unless a Traefik label names another network
   constraints=EXPRESSION
       Expose only what meets the expression, such as Label(\`zone\`,\`public\`)
 

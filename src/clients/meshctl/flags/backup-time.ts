@@ -4,7 +4,7 @@ import { invalidValue } from '../session/command-error.ts'
 
 /** The help of `--at`. */
 export const backupTimeHelp =
-  'The last backup up to this time (2026-12-24, 2026-12-24T18:00:00Z, or 3h for that long ago), or its ID'
+  'Use the backup with this ID, or the last backup up to this time: 2026-12-24, 2026-12-24T18:00:00Z, or 3h for three hours ago'
 
 /**
  * Converts `--at` to an RFC 3339 time or the id of a backup. A time without a zone is local, and

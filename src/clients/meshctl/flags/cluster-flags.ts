@@ -33,10 +33,13 @@ export const parseSwitch = (flag: string, value: string | undefined): boolean | 
 export const clusterOptions = (): Option[] => [
   switchOption('--allow-privileged', 'Let services use devices, GPUs and privileged mode'),
   switchOption('--rebalance', 'Move tasks of stateless services to emptier nodes'),
-  new Option('--volume-move-limit <size>', 'A drain moves only smaller volumes (default: 10g)'),
+  new Option(
+    '--volume-move-limit <size>',
+    'When you drain a node, move only volumes below this size to other nodes (default: 10g)',
+  ),
   new Option(
     '--volume-placement <rule>',
-    'home keeps a task with its local volumes; with swarm it may start empty elsewhere (default: home)',
+    'home: run a task only on the node that has its volumes; swarm: let it start on any node, with empty volumes (default: home)',
   ),
 ]
 
@@ -57,7 +60,10 @@ export const clusterLabelsOf = (flags: ClusterFlags): Record<string, string | un
 /** Adds the flags for the nodes' certificates. */
 export const withCaOptions = (command: Command): Command =>
   command
-    .option('--cert-expiry <duration>', 'Validity period of node certificates (at first: 2160h)')
+    .option(
+      '--cert-expiry <duration>',
+      'Validity period of node certificates (2160h in a new cluster)',
+    )
     .option(
       '--external-ca <spec>',
       'Server that signs node certificates: protocol=cfssl,url=URL[,cacert=FILE] (repeatable)',
@@ -68,10 +74,13 @@ export const withCaOptions = (command: Command): Command =>
 export const withSpecOptions = (command: Command): Command =>
   withCaOptions(command)
     .addOption(switchOption('--autolock', 'Require an unlock key when a manager restarts'))
-    .option('--task-history-limit <n>', 'Tasks kept per replica; negative keeps all (at first: 5)')
+    .option(
+      '--task-history-limit <n>',
+      'Number of tasks to remember for each replica; a negative number keeps all (5 in a new cluster)',
+    )
     .option(
       '--dispatcher-heartbeat <duration>',
-      'A node counts as lost after three periods of silence (default 5s)',
+      'Heartbeat period; a node that is silent for three periods counts as lost (default 5s)',
     )
     .option('--max-snapshots <n>', 'Stored for compatibility; it has no effect')
     .option('--snapshot-interval <n>', 'Stored for compatibility; it has no effect')

@@ -9,7 +9,12 @@ const syntax = '<host[/prefix]:port>'
 export const routeFlags: FlagSpec = {
   options: (verb) =>
     verb === 'create'
-      ? [repeatedOption(`--route ${syntax}`, 'Serve a target port at this name through the edge')]
+      ? [
+          repeatedOption(
+            `--route ${syntax}`,
+            'Serve a port of the container at this host name through the edge, such as shop.example.com:80',
+          ),
+        ]
       : [
           repeatedOption(`--route-add ${syntax}`, 'Add a route, or change its port'),
           repeatedOption('--route-rm <host[/prefix]>', 'Remove a route'),

@@ -118,7 +118,10 @@ const modeFlags: FlagSpec = {
           ),
         ]
       : []),
-    valueOption('--replicas <count>', 'Number of tasks to run; for a job, to complete'),
+    valueOption(
+      '--replicas <count>',
+      'Number of tasks to run; for a job, the number of tasks that must complete',
+    ),
     valueOption('--max-concurrent <count>', 'Number of tasks of a job that run at a time'),
   ],
   apply(spec, values) {
@@ -181,7 +184,7 @@ export const serviceFlags: readonly FlagSpec[] = [
   ...valueFlags(['Labels'], {
     [scheduleLabel]: [
       '--schedule <cron>',
-      'When to run a job, such as "30 2 * * *"; empty to remove it',
+      'Run a job on this cron schedule, such as "30 2 * * *"; an empty value removes the schedule',
       (_flag, text) => text || undefined,
     ],
   }),

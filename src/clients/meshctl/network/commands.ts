@@ -26,10 +26,13 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
   withOptions(network.command('create <network>').description('Create a network'), [
     ...booleanOptions('--attachable', 'Let stand-alone containers (docker run) join it'),
     ...booleanOptions('--internal', 'Give its containers no route to the outside'),
-    ...booleanOptions('--ingress', 'Create the ingress network, which exists only for API clients'),
+    ...booleanOptions(
+      '--ingress',
+      "Create Swarm's ingress network; meshd has it only because some API clients expect it",
+    ),
     ...booleanOptions(
       '--config-only',
-      'Create only a configuration on this node, for --config-from',
+      'Only store a network configuration on this node, for use with --config-from',
     ),
     ...booleanOptions('--ipv6', 'Enable IPv6 (local networks only)'),
   ])
@@ -42,7 +45,7 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
     .option('--gateway <address>', 'Gateway address in the subnet', collect)
     .option('--ip-range <cidr>', 'Allocate addresses only from this part of the subnet', collect)
     .option('--aux-address <name=address>', 'Never allocate this address', collect)
-    .option('--config-from <network>', 'Use the configuration of this name on each node')
+    .option('--config-from <network>', 'On each node, use the --config-only network of this name')
     .option('--label <key=value>', 'Add a network label', collect)
     .option('-o, --opt <key=value>', 'Set a driver option', collect)
     .addHelpText('after', '\nExample:\n  meshctl network create --attachable backend')
@@ -60,24 +63,29 @@ export function addNetworkCommands(program: Command, withSession: WithSession): 
 
   network
     .command('calls [service|stack]')
-    .description('Show who has called whom on overlay networks, and who was refused')
+    .description(
+      'Show which services have connected to each other on overlay networks, and which were refused',
+    )
     .option('--refused', 'Show only refused calls')
-    .option('--suggest', 'Print the mesh.callers labels that admit the answered calls')
+    .option(
+      '--suggest',
+      'Print mesh.callers labels that would allow the calls that have succeeded so far',
+    )
     .option('--format <format>', listFormatHelp)
     .addHelpText('after', '\nExample:\n  meshctl network calls --suggest shop_db')
     .action(withSession(listCalls))
   network
     .command('isolate <network>')
-    .description('Keep the stacks on an overlay network apart')
+    .description('Stop the stacks on an overlay network from connecting to each other')
     .option(
       '--allow <names>',
-      'Callers of all services, as SERVICE[:PORT] or stack/NAME[:PORT]; replaces the list',
+      'Let these callers still reach all services, as SERVICE[:PORT] or stack/NAME[:PORT]; replaces the earlier list',
       collect,
     )
-    .option('--off', 'Open the network again')
+    .option('--off', 'Let the stacks connect to each other again')
     .option(
       '--accept <id>',
-      'Accept that calls which were seen are refused, as calls:NETWORK',
+      'Isolate the network although that blocks calls which meshd has seen; the id is calls:NETWORK',
       collect,
     )
     .addHelpText('after', '\nExample:\n  meshctl network isolate --allow mon_prometheus:9100 proxy')

@@ -15,8 +15,9 @@ import type { LocalSession } from '../session/connection.ts'
 import type { WithSession } from '../session/session.ts'
 
 const acceptDoctorHelp =
-  'Go on despite the errors of one check of `meshctl doctor`, by the id that the command prints'
-const packageHelp = 'A .deb for each architecture (default: this release, which a checkout builds)'
+  'Continue although a check of `meshctl doctor` fails; the error prints the id, such as doctor:clocks'
+const packageHelp =
+  'Install this .deb file; repeat the flag for each architecture (default: the release of this meshctl, which is built first if you run from source)'
 const sshHelp =
   "(run with --help for usage; ssh's options belong in ~/.ssh/config, such as IdentityFile for -i)"
 
@@ -31,14 +32,18 @@ export function addNodeCommands(
     .command('add <machine...>')
     .summary('Install meshd over SSH, and create or join the cluster')
     .description(
-      'Install meshd on machines, given as [USER@]HOST[:PORT], and join them to the selected ' +
-        'cluster. Without a cluster, or if --context has a new name, create the cluster and its ' +
-        'context. A machine that is in the cluster keeps its version. It is safe to repeat.',
+      'Install meshd on machines over SSH, and join them to your cluster. Name each machine ' +
+        'as [USER@]HOST[:PORT]. If you have no cluster yet, or pass a new name with ' +
+        '--context, this creates a cluster and saves a context for it. A machine that is ' +
+        'already a member keeps its version of meshd. You can safely repeat the command.',
     )
     .option('--accept <id>', acceptDoctorHelp, collect)
     .option('--advertise-addr <ip|interface>', 'Address at which other nodes reach a new node')
     .option('--package <file>', packageHelp, collect)
-    .option('--role <role>', 'Join as manager or worker (default: one or three managers)')
+    .option(
+      '--role <role>',
+      'Join as manager or worker (default: manager for as many machines as bring the cluster to three managers, otherwise worker)',
+    )
     .option('-y, --yes', 'Do not ask before a machine becomes a manager')
     .showHelpAfterError(sshHelp)
     .action(async (names: string[], flags: AddNodeFlags) =>
@@ -48,9 +53,10 @@ export function addNodeCommands(
     .command('upgrade <machine...>')
     .summary('Upgrade meshd on nodes over SSH, one at a time')
     .description(
-      'Install a newer meshd on machines of the selected cluster, given as [USER@]HOST[:PORT]. ' +
-        'It takes one node at a time, managers first, and stops if a node does not return or ' +
-        '`meshctl doctor` finds an error. It is safe to repeat.',
+      'Install a newer meshd on machines of your cluster over SSH. Name each machine as ' +
+        '[USER@]HOST[:PORT]. The command upgrades one node at a time, managers first. It ' +
+        'stops if a node does not come back, or if `meshctl doctor` finds an error. You can ' +
+        'safely repeat it.',
     )
     .option('--accept <id>', acceptDoctorHelp, collect)
     .option('--package <file>', packageHelp, collect)
@@ -62,11 +68,15 @@ export function addNodeCommands(
     .command('uninstall <machine...>')
     .summary('Take machines out of the cluster, and remove meshd over SSH')
     .description(
-      'Undo `node add` on machines, given as [USER@]HOST[:PORT]: each is drained, demoted and ' +
-        'removed, and meshd is purged there. It stops if the cluster would lose data, a service ' +
-        'or its quorum. It is safe to repeat.',
+      'Undo `node add`: drain and demote each node, remove it from the cluster, and purge ' +
+        'meshd from its machine. Name each machine as [USER@]HOST[:PORT]. The command stops ' +
+        'if the cluster would lose data, a service or its quorum. You can safely repeat it.',
     )
-    .option('--accept <id>', 'Accept one loss, by the id that the command prints', collect)
+    .option(
+      '--accept <id>',
+      'Continue despite a loss that stopped the command; the error prints the id',
+      collect,
+    )
     .option('-y, --yes', 'Do not ask for confirmation')
     .showHelpAfterError(sshHelp)
     .action(async (names: string[], flags: UninstallFlags) =>

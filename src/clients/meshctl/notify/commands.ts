@@ -5,7 +5,8 @@ import type { WithSession } from '../session/session.ts'
 import { addReceiver, listReceivers, removeReceivers, testReceivers } from './notify.ts'
 
 const examples = `
-The URL is a secret. With - in its place, it is read from the terminal or from standard input.
+The URL is treated as a secret. To keep it out of your shell's history, pass -
+instead, and type the URL or send it to standard input.
 
 Examples:
   meshctl notify add https://ntfy.sh/a-long-random-topic
@@ -17,19 +18,24 @@ Examples:
 export function addNotifyCommands(program: Command, withSession: WithSession): void {
   const notify = program.command('notify').description('Get a message when something goes wrong')
   const typeHelp =
-    'The kind of receiver, which decides the form of its messages (default: by the URL, else json)'
+    'Message format that the receiver expects (default: detected from the URL, otherwise json)'
   notify
     .command('add <url>')
-    .description('Send a message to a URL when something needs a person, and when it is over')
+    .description(
+      'Add a receiver that gets a message when a problem needs your attention, and again when the problem is over',
+    )
     .option('--name <name>', 'The name of the receiver (default: its type)')
     .addOption(new Option('--type <type>', typeHelp).choices(messageFormats))
-    .option('--ca-file <file>', 'Trust this CA for the URL, in place of the public ones')
+    .option(
+      '--ca-file <file>',
+      "Verify the receiver's certificate with this CA instead of the public CAs",
+    )
     .addHelpText('after', examples)
     .action(withSession(addReceiver))
   notify
     .command('ls')
-    .description('List receivers, and whether they accept their messages')
-    .option('--alerts', 'List the problems that were reported and are not over')
+    .description('List receivers, and whether messages to them are delivered')
+    .option('--alerts', 'List the alerts that are still active instead')
     .option('-q, --quiet', 'Print only names, or the IDs of alerts')
     .option('--format <format>', listFormatHelp)
     .action(withSession(listReceivers))
@@ -39,6 +45,6 @@ export function addNotifyCommands(program: Command, withSession: WithSession): v
     .action(withSession(removeReceivers))
   notify
     .command('test [receiver...]')
-    .description('Send a sample to these receivers, or to all')
+    .description('Send a test message to receivers (default: all)')
     .action(withSession(testReceivers))
 }

@@ -41,7 +41,7 @@ export const waitFlagOptions: readonly Option[] = [
   ...booleanOptions('-q, --quiet', 'Print neither progress nor the output of a failed task'),
   valueOption(
     '--timeout <duration>',
-    'Maximum time to wait (default 10m or more, to outlast an update; 60s if no task can be placed)',
+    'Maximum time to wait (default: at least 10m for each step of an update, or 60s if no node can take a task)',
   ),
 ]
 

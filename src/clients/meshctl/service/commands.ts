@@ -80,33 +80,41 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .action(withSession(rollBackService))
 
   withWaitFlags(service.command('promote <service>'))
-    .description('End the current step of a canary')
-    .option('--full', 'Leave out the remaining steps too')
+    .description('Move a canary release on to its next step')
+    .option('--full', 'Skip all remaining steps, and finish the update')
     .action(withSession(promoteService))
   service
     .command('preview <service>')
-    .description('Print a token with which requests reach the new version of a canary')
+    .summary('Print a token for trying a canary')
+    .description(
+      'Print a token for trying the new version of a canary; send it in the header or cookie mesh-preview',
+    )
     .option('-q, --quiet', 'Print only the token')
     .action(withSession(previewService))
 
   withWaitFlags(service.command('rebalance [service|stack...]'))
-    .description('Move tasks to emptier nodes, one at a time (default: of all stateless services)')
+    .description(
+      'Move running tasks to emptier nodes, one at a time (default: all stateless services)',
+    )
     .action(withSession(rebalanceServices))
   withWaitFlags(service.command('run <job>'))
     .description('Run a job now, without changing it')
     .showHelpAfterError(`try: name only a job; ${sessionRemedies.addConsole}`)
     .action(withSession(runJob))
   withWaitFlags(service.command('restart <service|stack...>'))
-    .description('Replace the tasks of services in a rolling update, as `update --force` does')
+    .summary('Replace the tasks of services in a rolling update')
+    .description(
+      'Replace the tasks of services in a rolling update. Unlike `update --force`, this keeps the version that a rollback returns to.',
+    )
     .action(withSession(restartServices))
   withWaitFlags(service.command('start <service...>'))
     .description('Start services that were stopped')
     .action(withSession(setServicesState.bind(null, 'start')))
   withWaitFlags(service.command('stop <service...>'))
-    .description('Remove the tasks of services, and keep their settings')
+    .description('Stop all tasks of services, and keep the services for `service start`')
     .action(withSession(setServicesState.bind(null, 'stop')))
   withWaitFlags(service.command('wake <service|stack...>'))
-    .description('Wake services that are asleep')
+    .description('Start services that are asleep because of the label mesh.sleep')
     .action(withSession(wakeServices))
 
   withOptions(service.command('rm <service...>'), checkOptions)

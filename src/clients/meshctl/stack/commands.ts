@@ -39,13 +39,15 @@ export function addStackCommands(
     .description('Undo the last deploy of a stack, for the services that it updated')
     .option(
       '-y, --yes',
-      'Do not ask before a service that writes data gets an earlier image or secret',
+      'Do not ask for confirmation if a service that writes data would get an earlier image or secret',
     )
     .hook('preAction', () => announceContext(local))
     .action(lazy(async () => (await import('./rollback.ts')).rollBackStack))
-  withFiles('config [stack]', 'Print the merged and interpolated files', configOptions).action(
-    lazy(async () => (await import('./stack-files.ts')).showConfig),
-  )
+  withFiles(
+    'config [stack]',
+    'Print your Compose files merged into one, with their variables replaced',
+    configOptions,
+  ).action(lazy(async () => (await import('./stack-files.ts')).showConfig))
 
   stack
     .command('ls')
@@ -66,7 +68,7 @@ export function addStackCommands(
     .description('Start stacks that were stopped')
     .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'start')))
   withWaitFlags(stack.command('stop <stack...>'))
-    .description('Remove the tasks of stacks, and keep their services')
+    .description('Stop all tasks of stacks, and keep their services for `stack start`')
     .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'stop')))
   withOptions(stack.command('rm <stack...>'), removeOptions)
     .aliases(['remove', 'down'])

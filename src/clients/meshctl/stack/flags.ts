@@ -13,7 +13,7 @@ export const fileOptions: readonly Option[] = [
   repeatedOption('--profile <name>', 'Include the services of this profile'),
   valueOption(
     '--compat <tool>',
-    'Reading of values on which the tools differ: swarm or compose (default compose, with warnings)',
+    'Follow swarm or compose where they read a file differently (default: follow compose, and warn of each difference)',
   ),
 ]
 
@@ -28,7 +28,7 @@ export const deployOptions: readonly Option[] = [
   ...booleanOptions('--prune', 'Remove the services that the files no longer define'),
   valueOption(
     '--resolve-image <when>',
-    'When to look up image digests in the registry: always, changed or never (default always, but an image that the files build keeps its digest)',
+    'When to look up which image a tag points to: always, changed or never (default always, but a service whose image your files build keeps its current build)',
   ),
   ...booleanOptions(
     '--build',

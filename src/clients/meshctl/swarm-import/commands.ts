@@ -4,8 +4,8 @@ import type { WithSession } from '../session/session.ts'
 import type { ImportFlags } from './import.ts'
 
 const help = `
-meshd must run beside the Swarm, on the same machines. Without a name, all stacks
-move. The command first prints its plan, and can be repeated if it is interrupted.
+meshd must run on the same machines as the Swarm. If you name no stack, all stacks
+move. The command prints its plan first. If it is interrupted, run it again.
 
 Examples:
   meshctl swarm import shop --read-secrets busybox --dry-run
@@ -17,14 +17,20 @@ export function addImportCommand(program: Command, withSession: WithSession): vo
   swarm
     ?.command('import [stack...]')
     .description('Move stacks from a running Docker Swarm to meshd, or back')
-    .option('--back', 'Give the stacks back to the Swarm, with all that was written since')
+    .option(
+      '--back',
+      'Move the stacks back to the Swarm, with the data that they have written since the import',
+    )
     .option('--dry-run', 'Report what would be done and what would differ, and change nothing')
     .option('--from <host>', "A Swarm manager's Docker host (default: DOCKER_HOST, or this engine)")
     .option(
       '--from-tls-dir <folder>',
       'Folder with ca.pem, cert.pem and key.pem, for a tcp:// Docker host',
     )
-    .option('--secrets <folder>', 'Folder with one file for each secret, named like it')
+    .option(
+      '--secrets <folder>',
+      "Read the Swarm's secrets from this folder, where each file has the name of its secret",
+    )
     .option(
       '--read-secrets <image>',
       'Read secrets from the Swarm, with a temporary task of this image, such as busybox',
@@ -35,7 +41,7 @@ export function addImportCommand(program: Command, withSession: WithSession): vo
     )
     .option(
       '--timeout <duration>',
-      'Maximum time to stop, to become healthy, and for a site to answer (default 2m)',
+      'Maximum time to wait for tasks to stop, for tasks to become healthy, and for a site to answer (default 2m)',
     )
     .option(
       '--accept <risk>',

@@ -26,7 +26,9 @@ export function addSwarmCommands(program: Command, withSession: WithSession): vo
   withSpecOptions(
     swarm
       .command('update')
-      .description("Change Swarm's settings, as Docker does; `cluster update` has all settings"),
+      .description(
+        "Change the settings that `docker swarm update` has; `cluster update` also has meshd's own settings",
+      ),
   ).action(withSession(updateSwarm))
 
   swarm

@@ -3,12 +3,17 @@ import type { WithSession } from '../session/session.ts'
 import type { TapFlags } from './tap.ts'
 
 const help = `
-It shows the edge's routes, HTTP ports, and calls to ports of mesh.http. It begins with a few failed,
-refused and slow requests of the last hour. It shows no bodies or values of queries, and of the
-header fields only Host and User-Agent. The status 499 means that the client left before the response.
+You see the requests to routes of the edge, to published HTTP ports, and between services to the
+ports in the label mesh.http. The output begins with a few failed, refused and slow requests of the
+last hour. It has no bodies, no values of query parameters, and no headers except Host and
+User-Agent. The status 499 means that the client left before the response.
 
-A request's time is split into guards (middlewares), wait (for a ready task), connect, answer (until
-the task's response begins) and send. A line leaves out the parts below 1 ms.
+Each line names the phases of the request that took at least 1 ms:
+  guards   Running the middlewares, such as a login check
+  wait     Waiting for a ready task
+  connect  Connecting to the task
+  answer   Waiting for the task's response to begin
+  send     Sending the response to the client
 
 Examples:
   meshctl tap --errors
@@ -21,15 +26,17 @@ Examples:
 export function addTapCommand(program: Command, withSession: WithSession): void {
   program
     .command('tap [service|stack|host]')
-    .description('Show the HTTP requests of all nodes as they end, and where their time went')
+    .description(
+      'Show the HTTP requests of all nodes as they complete, with the time that each phase took',
+    )
     .option('--status <list>', 'Show only these statuses, such as 404,5xx')
     .option('--path <prefix>', 'Show only paths that begin with this')
-    .option('--client <client>', 'Show only this address, subnet or calling service')
+    .option('--client <client>', 'Show only requests from this address, subnet or service')
     .option('--min-duration <duration>', 'Show only requests that took at least this long')
     .option('--route <name>', 'Show only this route')
     .option(
       '--summary',
-      'Show live tables by path, network and user agent; piped, they are printed every 5 s',
+      'Show live tables by path, network and user agent; in a pipe, print them every 5 s',
     )
     .addOption(
       new Option(
@@ -37,7 +44,7 @@ export function addTapCommand(program: Command, withSession: WithSession): void 
         'Count the failed requests and TLS handshakes of the last day, by reason',
       ).conflicts(['status', 'path', 'client', 'minDuration', 'route', 'summary']),
     )
-    .option('--no-stream', 'Print only the earlier requests, or one summary')
+    .option('--no-stream', 'Print the earlier requests, or one summary, and exit')
     .option('--format <format>', 'Output format: json, or a Go template')
     .addHelpText('after', help)
     .action(

@@ -4,8 +4,9 @@ import { repeatedOption } from '../flags/flag-values.ts'
 import type { WithSession } from '../session/session.ts'
 
 const targetHelp = `
-The task is chosen by SERVICE (its lowest running slot), SERVICE.SLOT, SERVICE.NODE or a task ID.
-A service that is asleep wakes first.`
+Name the task as SERVICE.SLOT (such as web.2), as SERVICE.NODE, or by its ID. If you
+name only a service, you get its running task with the lowest slot number.
+A service that is asleep is woken first.`
 
 /** Declares the commands `meshctl exec` and `meshctl port-forward`. */
 export function addTaskSessionCommands(program: Command, withSession: WithSession): void {
@@ -41,7 +42,8 @@ export function addTaskSessionCommands(program: Command, withSession: WithSessio
     .option('--address <address>', 'Local address to listen on', '127.0.0.1')
     .addHelpText(
       'after',
-      `${targetHelp}\nA port is LOCAL:REMOTE, PORT for the same on both sides, or :REMOTE for a free local port.\n\nExample:\n  meshctl port-forward db 15432:5432`,
+      `${targetHelp}\nWrite a port as LOCAL:REMOTE, as PORT to use the same number on both sides, or as
+:REMOTE to use any free local port.\n\nExample:\n  meshctl port-forward db 15432:5432`,
     )
     .action(
       withSession(async (session, target: string, ports: string[], flags: { address: string }) =>

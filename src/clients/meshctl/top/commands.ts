@@ -3,16 +3,22 @@ import type { WithSession } from '../session/session.ts'
 import { sortKeys, type TopFlags } from './flags.ts'
 
 const help = `
-On a terminal the table is live. Keys: c, m, o, r, p, e and n sort; v switches between services,
-tasks, nodes and routes; the arrow keys scroll; q quits. Piped, it is printed once, or at each
---interval.
+On a terminal, the table updates itself. If you pipe the output, the table is printed once, or
+repeatedly if you pass --interval.
 
-CPU is in percent of one CPU. Rates are means over the last 12 seconds. Containers and outside
-servers behind the edge have rows too, and "(no route)" has what the edge answers without a route.
-The columns 2XX to 5XX of --routes count the responses of the last 5 minutes, and LEFT the clients that
-left before a response (499).
---tasks also lists stand-alone containers, builds, and the rest of each machine. A "?" under TASKS
-stands for the tasks of a node that does not respond.
+Keys:
+  c m o r p e n  Sort by cpu, memory, open, requests, p95, errors or name
+  v              Switch between services, tasks, nodes and routes
+  arrow keys     Scroll
+  q              Quit
+
+A CPU value of 100 % is one full core. Rates are averages over the last 12 seconds. Stand-alone
+containers and external servers behind the edge get rows too. The row "(no route)" counts the
+requests that the edge answers without a route. With --routes, the columns 2XX to 5XX count the
+responses of the last 5 minutes, and LEFT counts the clients that left before a response (499).
+
+With --tasks, you also see stand-alone containers, builds, and the rest of each machine. A "?" in
+the column TASKS stands for the tasks of a node that does not respond.
 
 Examples:
   meshctl top --sort requests
@@ -34,7 +40,7 @@ export function addTopCommand(program: Command, withSession: WithSession): void 
       ]),
     )
     .addOption(
-      new Option('--sort <column>', 'Sort by this column (open is connections)')
+      new Option('--sort <column>', 'Sort by this column; open is the number of open connections')
         .choices(sortKeys)
         .default('cpu'),
     )

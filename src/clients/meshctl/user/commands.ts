@@ -6,12 +6,14 @@ import { showAudit } from './audit.ts'
 import { addUser, listUsers, removeUsers } from './users.ts'
 
 const addHelp = `
-A releaser can deploy its stacks again, and change what runs inside their services:
-the image's version, the environment, the command, and the content of secrets.
-Mounts, networks, ports, routes, labels and replicas stay as you deployed them.
+The role releaser is meant for a CI job. A releaser can redeploy only the stacks that
+you name. It can change the image's version, the environment, the command, and the
+content of secrets. Mounts, networks, ports, routes, labels and replicas stay as you
+deployed them.
 
-With the name, role and stacks of an existing user, it issues a further certificate.
-The earlier one stays valid until it expires or is removed by its ID.
+To renew a user's certificate, repeat the command with the same name, role and stacks.
+The earlier certificate stays valid until it expires, or until you remove it with
+\`meshctl user rm ID\`.
 
 Examples:
   meshctl user add anna --role deployer
@@ -23,16 +25,22 @@ export function addUserCommands(program: Command, withSession: WithSession): voi
   const user = program.command('user').description('Manage remote users of the API')
   user
     .command('add <name>')
-    .description('Add or renew a user, and write its certificate for meshctl and docker')
+    .description(
+      'Add or renew a user, and write a client certificate that works with meshctl and docker',
+    )
     .addOption(
       new Option('--role <role>', 'What the user may do').choices(userRoles).makeOptionMandatory(),
     )
-    .option('--stack <name>', 'A stack that the releaser may deploy (can be repeated)', collect)
+    .option(
+      '--stack <name>',
+      'With --role releaser, a stack that the user may deploy (repeatable)',
+      collect,
+    )
     .option('--expiry <duration>', 'Validity of the certificate', '365d')
     .option('-o, --output <folder>', 'Folder for ca.pem, cert.pem and key.pem (default: the name)')
     .option(
       '--address <host>',
-      'A further DNS name or IP address by which users reach the managers',
+      'An additional DNS name or IP address at which users reach the managers',
       collect,
     )
     .addHelpText('after', addHelp)
@@ -42,12 +50,14 @@ export function addUserCommands(program: Command, withSession: WithSession): voi
     .action(withSession(listUsers))
   user
     .command('rm <name...>')
-    .description('Remove users, or single certificates by ID, which revokes them at once')
+    .description(
+      'Remove users, or single certificates by ID; the certificates stop working at once',
+    )
     .action(withSession(removeUsers))
 
   program
     .command('audit')
-    .description('List the latest writes to the API of all nodes')
+    .description('Show the audit log: who has recently changed what through the API, on any node')
     .option(
       '--since <time>',
       'Skip entries before this time (a timestamp, or a duration such as 10m)',

@@ -6,6 +6,36 @@ import { moveVolumes } from './move.ts'
 import { restoreVolume } from './restore.ts'
 import { inspectVolumes, listVolumes, removeVolumes } from './volume.ts'
 
+const volumeHelp = `
+A volume's home is the node that has its data, and the volume's task runs only
+there. A named local volume gets a home if a single replica or a job mounts it.
+
+If volumes on several nodes have the same name, select one with NAME@NODE. If a
+volume and a stack have the same name, select the stack with stack/NAME.`
+
+const removeHelp = `
+NAME@NODE removes only the copies on that node. NAME@NODE/FOLDER removes a single
+old copy that \`volume inspect\` lists, such as the copy that a move left behind.
+Backups are not removed.`
+
+const restoreHelp = `
+The command shows its plan, with the age of the data, and asks you before it
+changes anything. All volumes that one task mounts are restored together.
+
+To restore a whole stack, name the stack. You can then choose the backups only
+with --at TIME and --target. The stack's tasks stay stopped until all volumes are
+restored. If the command fails, run it again.
+
+If a node is lost, node/NAME restores its volumes on other nodes. It takes the
+same flags as a stack. It skips a replica that has its own volume, such as a
+member of a replicated database, while another replica of that service runs.
+
+Examples:
+  meshctl volume restore shop
+  meshctl volume restore shop_data --at 3h
+  meshctl volume restore shop_data --from n2
+  meshctl volume restore node/n2`
+
 /**
  * Declares `meshctl volume` and its subcommands, and `backup restore` if the program has `backup`.
  */
@@ -13,13 +43,12 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
   const volume = program
     .command('volume')
     .description('Manage the volumes of all nodes')
-    .addHelpText(
-      'after',
-      '\nIf a name has several homes, NAME@NODE selects one. If a volume has the name of a stack,\nstack/NAME selects the stack.',
-    )
+    .addHelpText('after', volumeHelp)
   volume
     .command('ls')
-    .description('List the named volumes of all nodes, with their homes and services')
+    .description(
+      'List the named volumes of all nodes, with the node that has the data and the services that use it',
+    )
     .option('-q, --quiet', 'Print only names')
     .option(
       '-f, --filter <key=value>',
@@ -30,7 +59,9 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .action(withSession(listVolumes))
   volume
     .command('inspect <volume|stack...>')
-    .description('Show details of volumes, and every copy with its place and age')
+    .description(
+      'Show details of volumes, including where each copy of the data is and how old it is',
+    )
     .option('-f, --format <format>', objectFormatHelp)
     .action(withSession(inspectVolumes))
 
@@ -39,19 +70,19 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
     .description('Remove unused volumes with their data, so that the next deploy starts empty')
     .option(
       '-f, --force',
-      'Also if the home is down, if that takes the newest copy or different data, or if the volume does not exist',
+      'Remove it even if its node is down, or if you would lose the newest copy or a copy with different data; ignore a volume that does not exist',
     )
-    .addHelpText(
-      'after',
-      '\nNAME@NODE removes only the copies of one node, and NAME@NODE/FOLDER one that was set aside.\nBackups are not removed.',
-    )
+    .addHelpText('after', removeHelp)
     .action(withSession(removeVolumes))
   volume
     .command('move <volume|stack> <node>')
     .description('Copy a volume to another node while its task runs, and restart the task there')
     .option('-d, --detach', 'Return without waiting for the move')
     .option('-q, --quiet', 'Do not print progress while waiting')
-    .addHelpText('after', '\nTo cancel a move, name the node that the volume is still on.')
+    .addHelpText(
+      'after',
+      '\nTo cancel a move, run this command with the node that the volume is still on.',
+    )
     .action(withSession(moveVolumes))
 
   withRestoreFlags(volume.command('restore <volume|stack|node/NAME>')).action(
@@ -68,25 +99,30 @@ export function addVolumeCommands(program: Command, withSession: WithSession): v
 
 const withRestoreFlags = (command: Command): Command =>
   command
-    .description('Return a stack to its backups, or a volume to a backup, another copy or no data')
+    .description(
+      'Restore the volumes of a stack from backups, or restore one volume from a backup or another copy',
+    )
     .option(
       '--from <copy>',
       'The ID of a copy that `volume inspect` lists (default: the newest backup)',
     )
     .option('--at <time>', backupTimeHelp)
-    .option('--empty', 'Start this volume without data; what it holds is set aside')
+    .option(
+      '--empty',
+      'Restart with an empty volume; its current data is moved to a separate folder, and not deleted',
+    )
     .option(
       '--node <node>',
-      'The node that becomes the home (default: the same, unless it is down)',
+      "Restore onto this node, where the task then runs (default: the volume's current node, unless that node is down)",
     )
-    .option('--only', 'Leave the other volumes of its task as they are')
-    .option('--as <name>', 'Restore into a new volume, and leave this one as it is')
+    .option(
+      '--only',
+      'Restore only this volume, and not the other volumes that the same task mounts',
+    )
+    .option(
+      '--as <name>',
+      'Restore into a new volume of this name, and leave the original volume as it is',
+    )
     .option('--target <name>', 'Only from this backup target')
     .option('-y, --yes', 'Do not ask for confirmation')
-    .addHelpText(
-      'after',
-      '\nIt shows its plan, with the age of the data, and asks first. The volumes of one task are restored together.\n' +
-        'A stack takes only --at TIME and --target. Its tasks stay stopped until all its volumes are restored;\nafter a failure, repeat the command.\n' +
-        'node/NAME fails over the volumes of a lost node, and takes the same flags as a stack. It leaves a replica\nwith a volume of its own alone while another replica runs.\n\n' +
-        'Examples:\n  meshctl volume restore shop\n  meshctl volume restore shop_data --at 3h\n  meshctl volume restore shop_data --from n2\n  meshctl volume restore node/n2',
-    )
+    .addHelpText('after', restoreHelp)
