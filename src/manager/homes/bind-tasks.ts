@@ -144,6 +144,9 @@ function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): Vo
 export const isAtHome = ({ volumes }: HomeReader, task: TaskView): boolean =>
   volumes.ofTask(task).some(({ home }) => home === task.node)
 
-/** Whether a task of a drained node keeps running, because its volume is being copied. */
-export const staysForTransfer = ({ volumes }: HomeReader, task: TaskView): boolean =>
-  volumes.ofTask(task).some(({ body }) => body.Transfer !== undefined)
+/**
+ * Whether a task of a drained node keeps running, because its volume is being copied, or because
+ * another member of its service is away.
+ */
+export const staysForVolume = ({ volumes }: HomeReader, task: TaskView): boolean =>
+  volumes.ofTask(task).some(({ body }) => (body.Transfer ?? body.Drain?.WaitsFor) !== undefined)

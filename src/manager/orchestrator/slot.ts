@@ -2,7 +2,7 @@
 import type { ServiceView } from '#model/service.ts'
 import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '#model/task.ts'
 import { classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
-import { staysForTransfer } from '../homes/bind-tasks.ts'
+import { staysForVolume } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
 import { needsNewTask } from './task-dirty.ts'
@@ -33,7 +33,7 @@ export function buildSlot(
 ): Slot {
   const runnable = tasks.filter((task) => task.isRunnable)
   const isDraining = (task: TaskView): boolean =>
-    changeSet.nodeOf(task)?.availability === 'drain' && !staysForTransfer(changeSet, task)
+    changeSet.nodeOf(task)?.availability === 'drain' && !staysForVolume(changeSet, task)
   // A drain asks nothing of a successor, so the update replaces a task that has yet to answer.
   const isDirty = (task: TaskView): boolean =>
     needsNewTask(changeSet.catalog, task, service, changeSet.nodeOf(task)) ||

@@ -17,11 +17,12 @@ import {
   type RunningTransfer,
 } from '#model/volumes/transfer-groups.ts'
 import { transferRecordOf } from '#model/volumes/transfer-report.ts'
-import { firstIdOf, type DrainState, type Transfer } from '#model/volumes/transfer.ts'
+import { firstIdOf, replicaName, type DrainState, type Transfer } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { nameOf } from '../homes/home-store.ts'
 import type { HomeStore } from '../homes/kept-mounts.ts'
+import { findAwaitedMember } from './awaited-member.ts'
 import { checkDestination, isGone, pickDestination, type TransferPass } from './destination.ts'
 
 type Step =
@@ -130,6 +131,10 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   // Once the copy is there, the tasks stop. A restore is installed when they have ended.
   if (Phase === 'copying') {
     if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
+    // A member may have gone away during the copy. The drain then waits for it, and starts again.
+    const first = Cause === 'drain' ? volumes[0] : undefined
+    const awaited = first && findAwaitedMember(store, groupOf(store.catalog, first))
+    if (awaited) return fail(`${replicaName(awaited)} is away`)
   } else if (hasHeldTooLong(store, transfer)) {
     return fail('it kept the tasks stopped for too long')
   }

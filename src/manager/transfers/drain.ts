@@ -10,10 +10,11 @@ import {
   startTransfer,
   type VolumeGroup,
 } from '#model/volumes/transfer-groups.ts'
-import type { DrainState } from '#model/volumes/transfer.ts'
+import { replicaName, type DrainState } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { keepsVolumes, type HomeStore } from '../homes/kept-mounts.ts'
 import { isRetryDue } from './advance.ts'
+import { findAwaitedMember } from './awaited-member.ts'
 import { isGone, pickDestination, type TransferPass } from './destination.ts'
 
 const volumesByHome: CatalogIndex = {
@@ -62,10 +63,14 @@ function drainGroup(pass: TransferPass, group: VolumeGroup): void {
     for (const volume of group.volumes) store.volumes.replace(volume, withDrain(volume.body, drain))
   }
   if (group.users.length === 0) return stay({ Reason: 'no service uses it' })
+  const WaitsFor = findAwaitedMember(store, group)
+  if (WaitsFor !== null) return stay({ Reason: `${replicaName(WaitsFor)} is away`, WaitsFor })
   const obstacle = findObstacle(store, group)
   if (obstacle !== null) return stay({ Reason: obstacle })
+
   const MaxBytes = clusterOf(store.catalog)?.volumeMoveLimit ?? 0
-  const earlier = group.volumes[0]?.body.Drain
+  const stored = group.volumes[0]?.body.Drain
+  const earlier = stored?.WaitsFor === undefined ? stored : undefined
   const isWaiting = earlier?.MaxBytes === MaxBytes && !isRetryDue(store, earlier)
   const Tried = isWaiting ? (earlier.Tried ?? []) : []
   const node = pickDestination(pass, group, Tried)

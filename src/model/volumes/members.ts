@@ -13,7 +13,7 @@ import { maxExpandedSlots, servicesOfVolume } from './users.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
 
 /** A replica with volumes of its own. */
-interface Member {
+export interface Member {
   readonly slot: number
   /** Empty until the replica has had a task. */
   readonly volumes: readonly VolumeView[]

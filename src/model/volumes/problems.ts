@@ -1,9 +1,12 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
+import { nodeById } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
+import { serviceByName } from '../service.ts'
 import { tasksOfService } from '../task.ts'
 import { adviseOnStray, restoreCommand } from './advice.ts'
-import { isNodeStarting, type VolumeCopy } from './copies.ts'
-import { describeRunningMembers } from './members.ts'
+import { isNodeLost, isNodeStarting, type VolumeCopy } from './copies.ts'
+import { describeRunningMembers, membersOf } from './members.ts'
+import { replicaName } from './transfer.ts'
 import { wantsTasks, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
@@ -45,14 +48,45 @@ export function findProblems(
   const writers = checkWriters(view, examined)
   const isWaiting = writers.some(({ Severity }) => Severity === 'error')
   const start = checkStart(view, examined, findObstacle)
+  const drainWait = describeDrainWait(view, examined.volume)
   // The pending task of a duplicate has no other problem.
   const isExplained = isWaiting && findObstacle(view, examined.volume) === null
   return [
     ...(isExplained ? [] : start),
     ...writers,
+    ...(drainWait === undefined ? [] : [drainWait]),
     ...checkSetup(view, examined),
     ...checkStrayCopies(view, examined),
   ]
+}
+
+/** Describes the drain of a volume's home while that drain waits for another member. */
+export function describeDrainWait(
+  view: ClusterView,
+  { home, body }: VolumeView,
+): VolumeFinding | undefined {
+  const { catalog } = view
+  const awaited = body.Drain?.WaitsFor
+  const service = awaited && serviceByName(catalog, awaited.Service)
+  const node = nodeById(catalog, home ?? '')
+  if (!awaited || !service || node?.availability !== 'drain') return undefined
+  if (isNodeLost(view, node.id)) return undefined
+
+  const name = replicaName(awaited)
+  const member = membersOf(view, service).find(({ slot }) => slot === awaited.Slot)
+  const other = nodeById(catalog, member?.volumes[0]?.home ?? '')
+  const replica = other === undefined ? name : `${name} on ${other.name}`
+  const bringBack =
+    other?.availability === 'drain' && other.id !== node.id
+      ? `meshctl node update --availability active ${other.name}`
+      : `meshctl service ps --no-trunc ${service.name} shows what ${name} is doing`
+
+  return {
+    Severity: 'warning',
+    Nodes: [node.name],
+    Problem: `the drain of ${node.name} waits until ${replica} is back, because it would stop a second replica of ${service.name}`,
+    Remedy: `${bringBack}; to stop all replicas, run meshctl service stop ${service.name}`,
+  }
 }
 
 /**

@@ -8,7 +8,12 @@ import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
 import { failoverStateOf, type FailoverState } from './failover.ts'
-import { findProblems, type FindObstacle, type VolumeFinding } from './problems.ts'
+import {
+  describeDrainWait,
+  findProblems,
+  type FindObstacle,
+  type VolumeFinding,
+} from './problems.ts'
 import { stackRestoreState } from './stack-restore.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
@@ -47,6 +52,8 @@ export interface VolumeReport extends TransferReport {
   readonly IsSettingUp?: true
   /** Whether it should be failed over. Only while its home is lost. */
   readonly Failover?: FailoverState
+  /** Why the drain of its home has not stopped its task yet. It is also among `Problems`. */
+  readonly DrainWait?: VolumeFinding
   /** What is wrong with the volume, errors first. */
   readonly Problems: readonly VolumeFinding[]
   /**
@@ -172,6 +179,7 @@ function reportHome(
   const Problems = findProblems(view, { volume, home: Home, uses, copies }, findObstacle)
   const hasError = Problems.some(({ Severity }) => Severity === 'error')
   const Failover = failoverStateOf(view, volume)
+  const DrainWait = describeDrainWait(view, volume)
   const stack = body.StackRestore?.Stack
   const awaitsStack = stack !== undefined && stackRestoreState(view.catalog, stack) !== 'ended'
 
@@ -180,6 +188,7 @@ function reportHome(
     ...((hasError || awaitsStack) && { State: 'waiting' }),
     ...(body.Setup !== undefined && { IsSettingUp: true }),
     ...(Failover !== undefined && { Failover }),
+    ...(DrainWait !== undefined && { DrainWait }),
     Problems,
     ...reportTransfers(view, volume),
     ID: id,

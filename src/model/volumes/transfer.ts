@@ -102,9 +102,21 @@ export interface TransferOutcome extends Pick<Transfer, 'Id' | 'To' | 'Cause'> {
   readonly Error?: string
 }
 
+/** A replica with its own volume that is away, so that a drain stops no other replica of its service. */
+export interface AwaitedMember {
+  /** The name of its service. */
+  readonly Service: string
+  readonly Slot: number
+}
+
+/** Returns the name that `service ps` shows for a replica, such as `db.2`. */
+export const replicaName = ({ Service, Slot }: AwaitedMember): string => `${Service}.${Slot}`
+
 /** Why a volume is still on its drained home. It is removed when the drain ends. */
 export interface DrainState {
   readonly Reason: string
+  /** The volume's task keeps running until this replica is back. */
+  readonly WaitsFor?: AwaitedMember
   /** The destinations at which a move has failed since the last retry. */
   readonly Tried?: readonly NodeId[]
   readonly Failures?: number

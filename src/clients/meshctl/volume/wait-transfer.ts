@@ -20,6 +20,8 @@ const placementMs = 10_000
  * one pass, unless the drain has ended again or homes are turned off.
  */
 const drainDecisionMs = 30_000
+/** Longest wait of the command for a replica that is away. The drain itself waits without a limit. */
+const maxMemberWaitMs = 10 * 60_000
 
 /**
  * Shows the progress of volume transfers. On a terminal it redraws one line for each transfer.
@@ -136,7 +138,7 @@ export async function waitForSetup(
  * Waits until every volume of a drained node has moved, or is known to stay. One that stays is only a
  * warning, because the node is drained all the same.
  *
- * @throws CommandError if the user interrupts the wait.
+ * @throws CommandError if another replica stays away for ten minutes, or if the user interrupts the wait.
  */
 export async function waitForDrainedVolumes(session: Session, nodeId: string): Promise<void> {
   const { client, io } = session
@@ -149,11 +151,17 @@ export async function waitForDrainedVolumes(session: Session, nodeId: string): P
   const ofNode = (listed: readonly VolumeReport[]): VolumeReport[] =>
     listed.filter(({ ID }) => used.some((volume) => volume.ID === ID))
   const deadlineMs = io.nowMs() + drainDecisionMs
+  const isDecided = ({ NotMoved }: VolumeReport): boolean =>
+    NotMoved !== undefined || io.nowMs() > deadlineMs
   const isSettled = (volume: VolumeReport): boolean =>
-    !isHere(volume) ||
-    (volume.Transfer === undefined && (volume.NotMoved !== undefined || io.nowMs() > deadlineMs))
+    !isHere(volume) || (!volume.Transfer && !volume.DrainWait && isDecided(volume))
+
   const filters = { name: used.map(({ Name }) => Name) }
-  const all = await followVolumes(session, filters, (listed) => ofNode(listed).every(isSettled))
+  const followMemberWaits = memberWaitFollower(io)
+  const all = await followVolumes(session, filters, (listed) => {
+    followMemberWaits(ofNode(listed))
+    return ofNode(listed).every(isSettled)
+  })
 
   for (const volume of ofNode(all)) {
     const { Name, Home, NotMoved = 'the drain has ended', Services, Problems } = volume
@@ -170,6 +178,29 @@ export async function waitForDrainedVolumes(session: Session, nodeId: string): P
 
   const moved = ofNode(all).filter((volume) => !isHere(volume))
   await waitForTasks(session, moved)
+}
+
+/**
+ * Returns a function that takes each listing of a drained node's volumes, and says once which
+ * replicas the drain waits for. That function throws if the wait has lasted for too long.
+ */
+function memberWaitFollower(io: CliIo): (volumes: readonly VolumeReport[]) => void {
+  const printed = new Set<string>()
+  let sinceMs = io.nowMs()
+  return (volumes) => {
+    const waits = volumes.flatMap(({ DrainWait }) => DrainWait ?? [])
+    const [first] = waits
+    if (first === undefined || volumes.some(({ Transfer }) => Transfer)) sinceMs = io.nowMs()
+
+    for (const { Problem, Remedy } of waits) {
+      if (!printed.has(Problem)) io.err(`${Problem}\n  try: ${Remedy}\n`)
+      printed.add(Problem)
+    }
+
+    if (first === undefined || io.nowMs() - sinceMs < maxMemberWaitMs) return
+    const what = 'the drained node still runs tasks; the drain continues'
+    throw new CommandError(exitCodes.notConverged, { what, why: first.Problem, hint: first.Remedy })
+  }
 }
 
 /**
@@ -203,7 +234,11 @@ export async function followVolumes(
   })
   if (hasEnded) return volumes
   const hint = 'meshctl volume ls shows the progress'
-  throw new CommandError(exitCodes.interrupted, { what: 'interrupted; the copy continues', hint })
+  const work = volumes.some(({ DrainWait }) => DrainWait) ? 'drain' : 'copy'
+  throw new CommandError(exitCodes.interrupted, {
+    what: `interrupted; the ${work} continues`,
+    hint,
+  })
 }
 
 /**

@@ -81,3 +81,19 @@ test('a drain waits for the leader, and warns of a volume that stays', async () 
   const { err } = await succeeded(runUntil(cluster, args, /^n2/, stay))
   assert.match(err, /^warning: volume v1 stays on n2: it is too large; a task of db waits for it/)
 })
+
+test('a drain names the replica that it waits for, and its command fails after ten minutes', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'v1', ['db'])
+  await succeeded(cluster.createService('db', 'v1'))
+  const Drain = { Reason: 'db.2 is away', WaitsFor: { Service: 'db', Slot: 2 } }
+  edit(cluster, (body) => ({ ...body, Drain }))
+
+  const args = ['node', 'update', '--availability', 'drain', 'n2']
+  const { code, err } = await meshctl(cluster.api.socketPath, args, { speedup: 2000 })
+  assert.equal(code, 6)
+  assert.match(
+    err,
+    /^the drain of n2 waits until db\.2 is back.*\n  try: .*service stop db\nerror:/,
+  )
+})

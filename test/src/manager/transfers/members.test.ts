@@ -16,6 +16,7 @@ function withMembers(...homes: string[]): HomeCluster {
   }
   cluster.deploy('db', { mounts, replicas: homes.length })
   assert.deepEqual(cluster.placesOf('db'), homes)
+  cluster.wait(6000)
   return cluster
 }
 
@@ -37,6 +38,7 @@ describe('replicas with their own volumes', () => {
       assert.match(cluster.placeOf('db'), /db: replicas with their own volumes stay on different/)
       assert.equal(cluster.running.length, 2)
       cluster.setAvailability(node, 'active')
+      cluster.wait(6000)
       cluster.wait(6000)
     }
     cluster.redeploy('db')

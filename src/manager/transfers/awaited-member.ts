@@ -1,0 +1,80 @@
+// Keeps a drain from stopping a member while another member is away. A database of three members
+// survives the absence of one, and stops its writes without two.
+import { isInFuture } from '#mesh/base/clock.ts'
+import type { ServiceView } from '#model/service.ts'
+import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
+import { isNodeLost } from '#model/volumes/copies.ts'
+import { membersOf, type Member } from '#model/volumes/members.ts'
+import type { VolumeGroup } from '#model/volumes/transfer-groups.ts'
+import type { AwaitedMember } from '#model/volumes/transfer.ts'
+import { isHeld, type VolumeView } from '#model/volumes/volume.ts'
+import type { HomeStore } from '../homes/kept-mounts.ts'
+
+/**
+ * Finds the member that a drain must wait for before it stops the tasks of these volumes. Returns
+ * null if there is none, or if the volumes have no task that a drain would stop.
+ */
+export function findAwaitedMember(store: HomeStore, { users }: VolumeGroup): AwaitedMember | null {
+  for (const { service, slot } of users) {
+    const members = wantedMembersOf(store, service)
+    const own = members.find((member) => member.slot === slot)
+    if (own === undefined || tasksAtHome(store, own).length === 0) continue
+
+    const others = members.filter((member) => member !== own && member.volumes.some(isPlaced))
+    const awaited =
+      others.find((member) => isAway(store, service, member)) ??
+      others.find(({ volumes }) => volumes.some((volume) => isAboutToStop(store, volume)))
+    if (awaited !== undefined) return { Service: service.name, Slot: awaited.slot }
+  }
+  return null
+}
+
+/** Lists the members that should run. A stop, a sleep and the autoscaler give up slots on purpose. */
+function wantedMembersOf(store: HomeStore, service: ServiceView): Member[] {
+  const members = membersOf(store, service)
+  const isStopped = service.mode.kind === 'replicated' && service.mode.replicas === 0
+  if (members.length < 2 || isStopped) return []
+  const tasks = tasksOfService(store.catalog, service.id).filter(holdsSlot)
+  const slots = new Set(tasks.map(({ slot }) => slot))
+  return members.filter(({ slot }) => slots.has(slot))
+}
+
+/**
+ * Whether a volume has had a node. A replica that has never found a node is no part of the database,
+ * but a replica that an operator has emptied still is.
+ */
+const isPlaced = ({ home, body }: VolumeView): boolean => home !== null || body.Setup === 'empty'
+
+/** Lists the tasks that run, or are starting, on the volumes of a member. */
+const tasksAtHome = (store: HomeStore, { volumes }: Member): TaskView[] =>
+  volumes
+    .flatMap(({ id, home }) =>
+      home === null ? [] : store.tasksOn(home).filter(({ body }) => body.KeptVolumes?.includes(id)),
+    )
+    .filter(({ isRunnable, hasEnded }) => isRunnable && !hasEnded)
+
+/**
+ * Whether a member does not run, or has only just started. It gets as much time as in an update, so
+ * that it can catch up, and so that a member that keeps crashing never counts as back.
+ */
+function isAway(store: HomeStore, service: ServiceView, member: Member): boolean {
+  const task = tasksAtHome(store, member).find(
+    ({ serviceId, state }) => serviceId === service.id && state === 'running',
+  )
+  if (!task?.node || isNodeLost(store, task.node) || member.volumes.some(isHeld)) return true
+
+  const { delayMs, monitorMs } = service.rollout
+  const storedMs = runningAtMs(task) ?? task.createdAtMs
+  const sinceMs = isInFuture(storedMs, store.nowMs) ? store.leadsSinceMs : storedMs
+  const backAtMs = sinceMs + Math.max(delayMs, monitorMs)
+  if (store.nowMs >= backAtMs) return false
+  store.requeueAt(null, backAtMs)
+  return true
+}
+
+/** Whether a transfer or a drain that does not wait will stop the task of a volume. */
+function isAboutToStop(store: HomeStore, { home, body }: VolumeView): boolean {
+  if (body.Transfer !== undefined) return true
+  const isDrained = home !== null && store.node(home)?.availability === 'drain'
+  return isDrained && body.Drain !== undefined && body.Drain.WaitsFor === undefined
+}
