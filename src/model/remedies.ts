@@ -83,18 +83,19 @@ export const sessionRemedies = {
   omitUser: 'leave out -u',
 } as const
 
-type VolumeRemedy = 'inspect' | 'listCopies' | 'restore' | 'awaitUndo' | 'mountDisk'
+type VolumeRemedy = 'inspect' | 'listCopies' | 'awaitUndo' | 'mountDisk'
 
-/** Returns the hints for problems with the data of the volume `name`. */
+/**
+ * Returns the hints for problems with the data of the volume `name`. None names a restore, because a
+ * node does not know whether other replicas have newer data. `volume inspect` shows that advice.
+ */
 export function volumeRemedies(name: string): Record<VolumeRemedy, string> {
   const inspect = `meshctl volume inspect ${name}`
-  const otherwise = `otherwise meshctl volume restore ${name}, with --empty to start without the data`
   return {
     inspect,
     listCopies: `${inspect} lists the others`,
-    restore: `${inspect} lists its copies, and meshctl volume restore ${name} returns to one`,
-    awaitUndo: `mount its disk if it has one, and wait; that node's log says what hinders it; ${otherwise}`,
-    mountDisk: `mount its disk, and the task starts by itself; ${otherwise}`,
+    awaitUndo: `mount its disk if it has one, and wait; that node's log says what hinders it; otherwise see ${inspect}`,
+    mountDisk: `mount its disk, and the task starts by itself; otherwise see ${inspect}`,
   }
 }
 

@@ -21,6 +21,7 @@ import {
 } from '#model/volumes/common-run.ts'
 import { listCopies, repositoriesFor, timeOf, type VolumeCopy } from '#model/volumes/copies.ts'
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
+import { findServiceWithPartner } from '#model/volumes/members.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, conflict, hasStatus, missing } from '../server/api-error.ts'
@@ -306,9 +307,9 @@ function warnOfNewerCopy(view: ClusterView, source: RestoreSource, stack?: strin
   if (chosen?.Kind === 'live' || chosen?.Kind === 'current') return []
   const copyAtMs = chosen ? timeOf(chosen) : -1
   const atMs = source.kind === 'backup' ? Date.parse(source.backup.TakenAt) : copyAtMs
+  const mayOfferBackup = source.kind !== 'backup' && !findServiceWithPartner(view, owner)
   const newer = fallbacksOf(listCopies(view, owner)).find(
-    (it) =>
-      it.HasData && (it.Kind !== 'backup' || source.kind !== 'backup') && isNewerThan(it, atMs),
+    (it) => it.HasData && (it.Kind !== 'backup' || mayOfferBackup) && isNewerThan(it, atMs),
   )
   if (newer === undefined) return []
   const fact = `volume ${owner.name} has newer data in ${describeCopy(newer)}`
@@ -322,8 +323,14 @@ function warnOfNewerCopy(view: ClusterView, source: RestoreSource, stack?: strin
 export function rejectDump(view: ClusterView, source: RestoreSource): void {
   if (source.kind !== 'backup' || !source.backup.IsDump) return
   const { name } = source.owner
+  const what = `the backup of volume ${name} is a dump`
+  const service = findServiceWithPartner(view, source.owner)
+  if (service !== undefined) {
+    const why = `loading it would mix old data into the other replicas of ${service}`
+    throw conflict(what, why, adviseRestore(view, source.owner))
+  }
   throw conflict(
-    `the backup of volume ${name} is a dump`,
+    what,
     'only the program that wrote it can load it',
     `first save it with \`meshctl backup dump ${name} > FILE\`; then start the service without data by ${adviseEmptyStart(view, source.owner)}, and load the file`,
   )

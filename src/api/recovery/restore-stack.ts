@@ -213,7 +213,13 @@ function rejectVolumeFlags(
 function requireFiles(stack: string, source: RestoreSource): void {
   if (source.kind !== 'backup') return
   const { Volume, Target, IsDump } = source.backup
-  if (IsDump) throw notAsWhole(stack, `the backup of ${Volume} is a dump, which you must load`)
+  if (IsDump) {
+    throw conflict(
+      `stack ${stack} cannot be restored as a whole`,
+      `the backup of ${Volume} is a dump, which you must load`,
+      `save it with \`meshctl backup dump ${Volume} > FILE\`, and load it only into a database without data; see "Restoring a dump" in docs/backup.md`,
+    )
+  }
   if (source.readError === undefined) return
   const { why, hint } = readDataError(source.readError, dataRemedies.seeDoctor)
   throw unavailable(`cannot read the backup of ${Volume} on ${Target}`, why, hint)

@@ -4,6 +4,7 @@ import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { stackOfService } from '#model/service.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
+import { findServiceWithPartner } from '#model/volumes/members.ts'
 import { maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
 import { restoreStackCommand, stackNamedBy, volumesOfStack } from '#model/volumes/stack-restore.ts'
 import { createVolume, updateVolume } from '#model/volumes/volume.ts'
@@ -105,9 +106,14 @@ function requireLostHome(
   )
 }
 
-/** Names the other volumes of the stack, whose data may no longer match after this restore. */
+/**
+ * Names the other volumes of the stack, whose data may no longer match after this restore. A member
+ * whose partners run gets no such warning, because a restore of the stack would roll back those partners.
+ */
 function warnOfOtherVolumes(view: ClusterView, { group }: RestoreScope): string[] {
   const { catalog } = view
+  if (group.volumes.some((volume) => findServiceWithPartner(view, volume))) return []
+
   const isFailover = group.volumes.some(({ home }) => home !== null && isNodeLost(view, home))
   const cost = isFailover ? ', but also rolls back the volumes whose nodes are up' : ''
   const stacks = new Set(group.users.flatMap(({ service }) => stackOfService(service) ?? []))

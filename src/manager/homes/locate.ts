@@ -7,7 +7,7 @@ import { suitsAll } from '#model/volumes/claims.ts'
 import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
 import { adviseOnLostHome } from '#model/volumes/failover.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'
-import { nodesOfOtherMembers } from '#model/volumes/members.ts'
+import { findServiceWithPartner, nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { isUnrestored, restoreStackCommand } from '#model/volumes/stack-restore.ts'
 import { findDataFault, isHeld, type DataFault, type VolumeView } from '#model/volumes/volume.ts'
 import { awaitStartHint } from '#model/remedies.ts'
@@ -192,15 +192,15 @@ const needsBackup: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Returns the reason that a task shows while it waits for a volume. If the data may be lost, the
- * text says what a restore would bring back.
+ * Returns the reason that a task shows while it waits for a volume. If the data may be lost, and no
+ * other member has it, the text says what a restore would bring back.
  */
 export function describeWait(
   view: ClusterView,
   volume: VolumeView,
   { kind, reason }: VolumeProblem,
 ): string {
-  if (!needsBackup.has(kind)) return reason
+  if (!needsBackup.has(kind) || findServiceWithPartner(view, volume) !== undefined) return reason
   const fallbacks = fallbacksOf(listCopies(view, volume))
   const [newest] = fallbacks
   const backup = fallbacks.find(({ Kind }) => Kind === 'backup')

@@ -2,6 +2,7 @@
 import type { ClusterView } from '../observed.ts'
 import { findCommonRun, isOfRun, readableBackups } from './common-run.ts'
 import { listCopies, timeOf, type VolumeCopy } from './copies.ts'
+import { findServiceWithPartner } from './members.ts'
 import { groupOf } from './transfer-groups.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
 
@@ -32,8 +33,22 @@ export function describeCopy({ Kind, Place, At, IsDump }: VolumeCopy): string {
   return `the ${what} on ${Place}${At && ` of ${At.replace(/\.\d+/, '')}`}`
 }
 
-/** Tells the operator how to restore the newest copy of a volume whose live copy is lost. */
+/**
+ * Tells the operator what to do about a volume whose live copy is lost. Alerts, the doctor, listings,
+ * the dashboard and errors all take that advice from here.
+ */
 export function adviseRestore(view: ClusterView, volume: VolumeView): string {
+  const service = findServiceWithPartner(view, volume)
+  if (service === undefined) return adviseNewestCopy(view, volume)
+
+  // A backup would bring old data into a live database, so only the member's latest data will do.
+  const current = fallbacksOf(listCopies(view, volume)).find(({ Kind }) => Kind === 'current')
+  const empty = `if ${service} copies its data to an empty replica, run ${restoreCommand(view, volume)} --empty`
+  return current ? `${stepTo(view, volume, current, false)}; otherwise, ${empty}` : empty
+}
+
+/** Tells the operator how to restore the newest copy of a volume. */
+function adviseNewestCopy(view: ClusterView, volume: VolumeView): string {
   const copies = listCopies(view, volume)
   const command = restoreCommand(view, volume)
   const [newest, ...older] = fallbacksOf(copies)

@@ -4,7 +4,7 @@ import type { NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { adviseRestore, fallbacksOf } from './advice.ts'
 import { isNodeLost, listCopies } from './copies.ts'
-import { describeRunningMembers } from './members.ts'
+import { findServiceWithPartner } from './members.ts'
 import { servicesOfVolume, namedMountsOf, wantsTasks } from './users.ts'
 import type { VolumeView } from './volume.ts'
 
@@ -13,7 +13,7 @@ import type { VolumeView } from './volume.ts'
  *
  * - `possible`: a service waits for it, and its newest copy is a backup of its files.
  * - `running`: its failover has begun.
- * - `member`: another member of its service runs, and probably has newer data than any backup.
+ * - `member`: another member of its service runs or is starting, and probably has newer data than any backup.
  * - `manual`: a service waits, but a person must choose the data. There is no backup that can be
  *   read, or the backup is a dump, or a disk has a newer copy.
  * - `unused`: no service waits for it.
@@ -33,7 +33,7 @@ export function failoverStateOf(view: ClusterView, volume: VolumeView): Failover
   if (home === null || body.IsShared === true || !isNodeLost(view, home)) return undefined
   if (body.Transfer?.Cause === 'failover' && !isNodeLost(view, body.Transfer.To)) return 'running'
   if (servicesWaitingFor(view, volume).length === 0) return 'unused'
-  if (describeRunningMembers(view, volume) !== null) return 'member'
+  if (findServiceWithPartner(view, volume) !== undefined) return 'member'
 
   // A `node:` target may be lost together with the home, while another target has the backup too.
   const newest = fallbacksOf(listCopies(view, volume)).find(
@@ -51,9 +51,7 @@ export function adviseOnLostHome(view: ClusterView, volume: VolumeView, home: No
   if (hasRejoined) return adviseRestore(view, volume)
 
   const start = `start ${home.name} again, which loses nothing; if it is lost,`
-  const state = failoverStateOf(view, volume)
-  if (state === 'member') return `${start} see "Replacing a replica" in docs/volumes.md`
-  if (state !== 'possible') {
+  if (failoverStateOf(view, volume) !== 'possible') {
     return `${start} switch it off, and then: ${adviseRestore(view, volume)}`
   }
   return `${start} switch it off and run meshctl volume restore node/${home.name}`

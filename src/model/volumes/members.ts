@@ -5,7 +5,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
 import type { ClusterView } from '../observed.ts'
 import type { ServiceView } from '../service.ts'
-import { tasksOfService } from '../task.ts'
+import { tasksOfService, type TaskView } from '../task.ts'
 import { isNodeLost } from './copies.ts'
 import { classifyMounts } from './mounts.ts'
 import { groupOf } from './transfer-groups.ts'
@@ -91,6 +91,23 @@ export function nodesOfOtherMembers(
 }
 
 /**
+ * Returns the name of the service whose member has this volume, if another member of that service runs
+ * or is starting. That partner probably has newer data than any backup of the volume.
+ */
+export function findServiceWithPartner(view: ClusterView, volume: VolumeView): string | undefined {
+  return groupOf(view.catalog, volume).users.find(({ service, slot }) => {
+    const partners = membersOf(view, service).filter((member) => member.slot !== slot)
+    return placedTasksOf(view, service).some((task) => partners.some((it) => it.slot === task.slot))
+  })?.service.name
+}
+
+/** Lists the tasks of a service that run, or are starting, on a node that is up. */
+const placedTasksOf = (view: ClusterView, { id }: ServiceView): TaskView[] =>
+  tasksOfService(view.catalog, id).filter(
+    ({ isRunnable, node }) => isRunnable && node !== null && !isNodeLost(view, node),
+  )
+
+/**
  * Says how many members run while the member with this volume does not, as in `db runs 2 of 3 replicas`.
  * Null if the volume belongs to no member's task, or if no other member runs.
  */
@@ -98,9 +115,8 @@ export function describeRunningMembers(view: ClusterView, volume: VolumeView): s
   for (const { service, slot } of groupOf(view.catalog, volume).users) {
     const members = membersOf(view, service)
     const runningSlots = new Set(
-      tasksOfService(view.catalog, service.id)
-        .filter(({ isRunnable, state }) => isRunnable && state === 'running')
-        .filter(({ node }) => node !== null && !isNodeLost(view, node))
+      placedTasksOf(view, service)
+        .filter(({ state }) => state === 'running')
         .map((task) => task.slot),
     )
     const { length } = members.filter((it) => it.slot !== slot && runningSlots.has(it.slot))

@@ -169,7 +169,7 @@ export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFau
   const ofFolder = marker?.id === id ? findFolderFault(volume, record) : null
   if (ofFolder !== null) return ofFolder
   if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
-  const hint = volumeRemedies(name).restore
+  const hint = volumeRemedies(name).inspect
   if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
   const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
   return { kind: 'deleted', text, hint }

@@ -167,10 +167,12 @@ function describeOther({ Name, Failover, Problems, LastBackupAt }: VolumeReport)
   if (Failover === 'running') return `Volume ${Name} is already being restored.`
   const leftAlone = `Volume ${Name} is left alone, because`
   if (Failover === 'unused') return `${leftAlone} no service waits for it.`
-  if (Failover === 'member') return `${leftAlone} another replica of its service runs.`
   if (Failover === 'possible') return `${leftAlone} of the error above.`
 
-  const why = LastBackupAt === undefined ? 'it has no backup' : 'you have to choose its data'
   const remedy = Problems[0]?.Remedy ?? `meshctl volume inspect ${Name}`
+  if (Failover === 'member') {
+    return `${leftAlone} another replica of its service runs.\n  try: ${remedy}`
+  }
+  const why = LastBackupAt === undefined ? 'it has no backup' : 'you have to choose its data'
   return `${leftAlone} ${why}, so its service still waits.\n  try: ${remedy}`
 }

@@ -139,12 +139,36 @@ test('a member is restored by its name, and joins another member only as a last 
   cluster.placeMember(1, 0, { isRunning: false })
   const apart = await cluster.restore('keys2 --yes')
   assert.match(apart.out, /Restored keys2 on n3/)
-  assert.match(apart.err, /the whole stack, but also rolls back the volumes whose nodes are up/)
 
   cluster.placeMember(2, 2)
   const { out, err } = await cluster.restore('keys3 --yes')
   assert.match(out, /Restored keys3 on n1/)
   assert.match(err, /n1 has another replica of etcd/)
+})
+
+test('only the failover of a volume without partners offers the restore of its stack', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('db', ['rows'])
+  await cluster.addService('etcd', keys, { Replicas: 3 })
+  cluster.placeMember(1, 0)
+  const single = await cluster.restore('rows')
+  assert.match(single.err, /the whole stack, but also rolls back the volumes whose nodes are up/)
+
+  const member = await cluster.restore('keys2 --empty')
+  assert.match(member.out, /keys2 starts without data/)
+  assert.doesNotMatch(member.err, /whole stack|newer data/)
+})
+
+test('the refusal of a dump does not advise loading it into a member whose partner runs', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('etcd', keys, { Replicas: 2, hasBackups: false })
+  cluster.placeMember(1, 0)
+  for (const name of ['keys1', 'keys2']) {
+    cluster.addBackups('offsite', name, [snapshotOf('a', 2, 'dump')])
+  }
+  const { err } = await cluster.restore('keys2')
+  assert.match(err, /is a dump\n.*\ntry: if etcd copies its data .* keys2 --empty\n$/)
+  assert.match((await cluster.restore('app')).err, /backup dump keys\d.*"Restoring a dump"/)
 })
 
 test('the restore of a stack gives two lost members different nodes', async () => {

@@ -19,10 +19,10 @@ function addBackup(cluster: HomeCluster, Name: string, more: object = {}): void 
 }
 
 /** A cluster in which `etcd` has a member with a backup on each node. */
-function withMembers(): HomeCluster {
+function withMembers(backup: object = {}): HomeCluster {
   const cluster = new HomeCluster()
   cluster.deploy('etcd', { mounts: [volumeMount('keys-{{.Task.Slot}}')], replicas: 3 })
-  for (const slot of [1, 2, 3]) addBackup(cluster, `keys-${slot}`)
+  for (const slot of [1, 2, 3]) addBackup(cluster, `keys-${slot}`, backup)
   return cluster
 }
 
@@ -51,10 +51,13 @@ test('the alert of a home names what waits and its last backup, with the remedy 
   assert.equal(problemsOf(cluster)[0]?.Remedy, Remedy)
 })
 
-test('no restore is offered for a member while another member runs', () => {
+test('no backup is offered for a member while another member runs', () => {
   const cluster = withMembers()
   const { Remedy } = lose(cluster, 'b')
-  assert.doesNotMatch(Remedy, /restore|node rm/)
+  assert.match(
+    Remedy,
+    /^start b again.*to an empty replica, run meshctl volume restore keys-\d --empty$/,
+  )
   const [problem] = problemsOf(cluster)
   assert.match(problem?.Problem ?? '', /^etcd runs 2 of 3 replicas: volume keys-\d is on b/)
   assert.equal(problem?.Remedy, Remedy)
@@ -62,6 +65,36 @@ test('no restore is offered for a member while another member runs', () => {
   assert.match(lose(cluster, 'a').Detail, /^etcd runs 1 of 3 replicas/)
   assert.match(lose(cluster, 'c').Remedy, /volume restore node\/c$/)
 })
+
+const losses: Record<string, (cluster: HomeCluster) => void> = {
+  'its node was removed': (cluster) => cluster.remove('node', idOf('b')),
+  'its volume was deleted'(cluster) {
+    const task = cluster.running.find(({ node }) => node === idOf('b')) ?? assert.fail()
+    cluster.setRecord('b', `keys-${task.slot}`, { exists: false, hasData: false })
+    cluster.report(task, 'failed')
+  },
+  'its node was removed, and its partners are still starting'(cluster) {
+    for (const task of cluster.running) cluster.report(task, 'starting')
+    cluster.runAgents = () => false
+    cluster.remove('node', idOf('b'))
+  },
+}
+
+for (const [loss, cause] of Object.entries(losses)) {
+  for (const IsDump of [false, true]) {
+    test(`no ${IsDump ? 'dump' : 'backup'} is offered for a member if ${loss}`, () => {
+      const cluster = withMembers({ IsDump })
+      cause(cluster)
+      cluster.wait(60_000)
+      const [problem] = problemsOf(cluster)
+      const advice =
+        /if etcd copies its data to an empty replica, run \S+ volume restore keys-\d --empty/
+      assert.match(problem?.Remedy ?? '', advice)
+      assert.match(cluster.placeOf('etcd'), advice)
+      assert.doesNotMatch(`${problem?.Remedy} ${cluster.placeOf('etcd')}`, /backup|dump/)
+    })
+  }
+}
 
 test('a volume that the command for the node would leave alone has its own remedy', () => {
   const cluster = new HomeCluster()

@@ -121,7 +121,7 @@ function newestCopyOf({ Copies }: VolumeReport): JSX.Element | string {
   const copy = Copies.find(({ Kind }) => Kind !== 'live')
   if (copy === undefined) return '–'
   return (
-    <span title={`meshctl volume restore --from ${copy.ID}`}>
+    <span title={`ID: ${copy.ID}`}>
       {copy.Kind === 'backup' ? 'backup' : 'copy'} on {copy.Place}
       {copy.At !== '' && <>, {ageOf(copy.At)}</>}
     </span>
