@@ -101,7 +101,8 @@ function reportsOfStack(
 /**
  * `POST /mesh/backups/run` and `/verify`: requests a backup or a trial restore of the repositories
  * that `name` and `target` select. It responds with the affected repositories as they were before
- * the request. A backup includes the cluster's state. With `accept-size`, a trial restore first
+ * the request. A repository whose run cannot start gets no request, and has an `Obstacle` in the
+ * response. A backup includes the cluster's state. With `accept-size`, a trial restore first
  * makes a shrunken backup a good one.
  */
 export async function requestRun(
@@ -140,20 +141,23 @@ export async function requestRun(
       .filter(({ report }) => selected.includes(report))
       .map(({ subject }) => subject)
     const chosen = choose(matching, action, query.get('name') ?? 'the cluster')
-    // Without a name, one volume that cannot be backed up must not prevent the others.
-    if (query.has('name')) for (const subject of chosen) requireReady(subject, catalog)
+    requireAnyReady(chosen, catalog)
 
+    // A volume that cannot be read must not prevent the others, so its report only says why.
     const isState = ({ volume, target }: BackupSubject): boolean =>
       action === 'backup' && volume === null && chosen.some((it) => it.target === target)
-    const affected = all.filter(({ subject }) => chosen.includes(subject) || isState(subject))
-    const changes = affected.flatMap(({ subject }) =>
+    const affected = all
+      .filter(({ subject }) => chosen.includes(subject) || isState(subject))
+      .map((it) => ({ ...it, Obstacle: obstacleOf(it.subject, catalog) }))
+    const ready = affected.filter(({ Obstacle }) => Obstacle === null)
+    const changes = ready.flatMap(({ subject }) =>
       putRepository(
         subject,
         withRequest(acceptsSize ? withAcceptedSize(subject.body) : subject.body, action),
       ),
     )
     if (changes.length > 0) await context.write(changes)
-    return affected.map(({ report }) => report)
+    return affected.map(({ report, Obstacle }) => ({ ...report, ...(Obstacle && { Obstacle }) }))
   })
   sendJson(request, 202, reports)
 }
@@ -179,9 +183,11 @@ function choose(
   throw conflict(`${name} has no backup to verify`, undefined, 'take one with `meshctl backup run`')
 }
 
-function requireReady(subject: BackupSubject, catalog: CatalogReader): void {
-  const obstacle = obstacleOf(subject, catalog)
-  if (obstacle === null) return
+/** Throws 409 with the first obstacle if no run of these subjects can start. */
+function requireAnyReady(subjects: readonly BackupSubject[], catalog: CatalogReader): void {
+  const [subject] = subjects
+  const obstacle = subject && obstacleOf(subject, catalog)
+  if (!obstacle || subjects.some((it) => obstacleOf(it, catalog) === null)) return
   throw conflict(
     subject.volume
       ? `volume ${subject.body.Volume?.Name} cannot be read now`

@@ -1,4 +1,5 @@
 // The requests and responses of `/mesh/backups` and `/mesh/backup-targets`.
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { BackupRepository, BackupRun } from '../backup/repository.ts'
 import type { BackupTarget } from '../backup/target.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
@@ -73,6 +74,8 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' |
   readonly Status: BackupStatus
   /** What is wrong. Present exactly if the status is an error. */
   readonly Problem?: string
+  /** Why the run was not requested. Only in the response to a request for runs. */
+  readonly Obstacle?: Problem
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }
 }
 

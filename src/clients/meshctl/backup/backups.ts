@@ -137,12 +137,19 @@ export async function requestAndWait(
   const endpoint = action === 'backup' ? 'POST /mesh/backups/run' : 'POST /mesh/backups/verify'
   const query = { name, target, 'accept-size': accept === 'backup:size' }
   const requested = await session.client.call(endpoint, { query })
-  if (detach) return session.io.out('requested; see meshctl backup ls\n')
+  if (detach) session.io.out('requested; see meshctl backup ls\n')
 
   await forEachItem(requested, session, async (before) => {
-    const [report, outcome] = await waitForRun(session, before, action)
-    const subject = report.Volume?.Name ?? "the cluster's state"
+    const subject = before.Volume?.Name ?? "the cluster's state"
     const run = action === 'backup' ? `backup of ${subject} to` : `trial restore of ${subject} from`
+    if (before.Obstacle !== undefined) {
+      const { what: why, hint = 'see `meshctl volume ls`' } = before.Obstacle
+      const what = `the ${run} ${before.Target} cannot start`
+      throw new CommandError(exitCodes.error, { what, why, hint })
+    }
+    if (detach) return
+
+    const [report, outcome] = await waitForRun(session, before, action)
     const hasSucceeded = outcome?.Result === 'succeeded'
     const shrinkage = hasSucceeded ? explainShrinkage(report) : undefined
     if (hasSucceeded && shrinkage === undefined) {

@@ -1,0 +1,67 @@
+// `backup run`, with the test in the place of the leader and the nodes.
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
+import { newObject, putChange } from '#model/catalog-object.ts'
+import { nodeById } from '#model/node.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { startCluster } from './backed-up-cluster.ts'
+
+/** Starts the stack `db`, whose volume `pg1` is on n1, and `pg2` on n2, which is down. */
+async function startWithLostMember() {
+  const cluster = await startCluster()
+  const { mesh, socketPath } = cluster.api
+  cluster.addTarget('offsite')
+  const Mounts = [{ Type: 'volume', Source: 'pg{{.Task.Slot}}', Target: '/data' }]
+  await cluster.api.call('POST', '/services/create', {
+    Name: 'db_pg',
+    Labels: { [namespaceLabel]: 'db' },
+    TaskTemplate: { ContainerSpec: { Image: 'pg', Mounts } },
+    Mode: { Replicated: { Replicas: 2 } },
+  })
+  for (const name of ['pg1', 'pg2']) cluster.addVolume(name, 'db_pg')
+  const [first = assert.fail()] = volumesOf(mesh.view().catalog)
+  mesh.apply([updateVolume(first, { ...first.body, Home: cluster.node(0) })])
+  mesh.setMember(cluster.node(1), 'dead')
+  const {
+    id,
+    version,
+    body: node,
+  } = nodeById(mesh.view().catalog, cluster.node(1)) ?? assert.fail()
+  const down = { ...node, Status: { ...node.Status, State: 'down' } } as const
+  mesh.apply([putChange(newObject('node', id, down), version)])
+
+  function completeRequests(): void {
+    const { catalog } = mesh.view()
+    for (const { Requested, ...body } of repositoriesOf(catalog)) {
+      if (Requested === undefined) continue
+      const backup = { RunID: 'run', Result: 'succeeded', EndedAtMs: 1, Failures: 0 } as const
+      const Backups = [{ ID: 'aaaaaaaa', AtMs: 1 }]
+      mesh.apply([updateRepository(catalog, { ...body, Outcomes: { backup }, Backups })])
+    }
+  }
+  const run = (...args: string[]) =>
+    meshctl(socketPath, ['backup', 'run', ...args], { onSleep: completeRequests })
+  return { ...cluster, run }
+}
+
+const lostMember = /^error: the backup of pg2 to offsite cannot start\nwhy: its home n2 is down\n/
+
+for (const args of [['db'], ['db_pg'], []]) {
+  test(`"backup run ${args.join()}" saves what it can, names the rest, and fails`, async () => {
+    await using cluster = await startWithLostMember()
+    const { code, out, err } = await cluster.run(...args)
+    assert.match(out, /^backed up the cluster's state .*\nbacked up pg1 .*\n$/)
+    assert.match(err, lostMember)
+    assert.equal(code, 1)
+  })
+}
+
+test('a detached run fails too, and a run with nothing to save is refused', async () => {
+  await using cluster = await startWithLostMember()
+  const detached = await cluster.run('--detach', 'db')
+  assert.match(detached.err, lostMember)
+  assert.deepEqual([detached.code, (await cluster.run('pg2')).code], [1, 4])
+})
