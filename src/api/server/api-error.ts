@@ -64,11 +64,15 @@ export const missing = (what: string, why?: string, hint?: string): ApiError =>
 export const notFound = (kind: string, reference: string): ApiError =>
   missing(`${kind} ${reference} not found`)
 
-/** 400: several objects match a name or a prefix of an id. */
-export const ambiguous = (kind: string, reference: string, count: number): ApiError =>
+/**
+ * 400: several objects match a name or a prefix of an id.
+ *
+ * @param choices - The ids of those objects, as a list in words.
+ */
+export const ambiguous = (kind: string, reference: string, count: number, choices = ''): ApiError =>
   badRequest(
     `${kind} ${reference} is ambiguous`,
-    `${count} objects match it`,
+    `${count} objects match it${choices && `: ${choices}`}`,
     'use the full ID',
   ).asInSwarm(engineError(`${kind} ${reference} is ambiguous (${count} matches found)`))
 

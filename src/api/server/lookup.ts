@@ -9,7 +9,7 @@ import type {
 import { putChange, type BodyByKind, type CatalogKind } from '#model/catalog-object.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { Service } from '#model/docker.ts'
-import { nodesOf } from '#model/node.ts'
+import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import { serviceByName, servicesNamed, servicesOf, stackOfService } from '#model/service.ts'
@@ -65,7 +65,13 @@ export function findObject<Kind extends CatalogKind>(
   const [first] = matches
   if (reference === '' || first === undefined) throw notFound(kind, reference)
   if (matches.length === 1) return first
-  throw ambiguous(kind, reference, matches.length)
+
+  // After a machine was installed anew, only the state tells its two nodes apart.
+  const choices = matches.map(({ id }) => {
+    const node = kind === 'node' ? nodeById(catalog, id) : undefined
+    return node === undefined ? id : `${id} (${node.state})`
+  })
+  throw ambiguous(kind, reference, matches.length, listOf(choices))
 }
 
 /** Returns the change that creates `object`, or that replaces the version which `catalog` has. */

@@ -2,6 +2,7 @@
 import { nodeId } from '#mesh/base/ids.ts'
 import { asData } from '#mesh/base/mesh-error.ts'
 import { describeDiskFault, diskFaultOf, diskFaultRemedy } from '#model/cluster/disk-fault.ts'
+import { adviseOnFormerEntry, isFormerEntry } from '#model/cluster/former-entry.ts'
 import { describeRefusedName } from '#model/cluster/node-names.ts'
 import {
   countObserved,
@@ -480,9 +481,10 @@ export function nodeDown(view: ClusterView, node: NodeView): Condition[] {
   const lost = describeLostHome(view, id)
   const what = `node ${name} is ${state === 'down' ? 'down' : 'cut off from the managers'}`
   const why = [lost?.what, message].filter(Boolean).join('; ')
-  const hint =
-    lost?.hint ??
-    `\`meshctl doctor\` names the cause; if the node is gone for good, run \`meshctl node rm ${name}\``
+  const removal = isFormerEntry(view, node)
+    ? adviseOnFormerEntry(node)
+    : `\`meshctl doctor\` names the cause; if the node is gone for good, run \`meshctl node rm ${name}\``
+  const hint = lost?.hint ?? removal
   const holdMs = node.availability === 'drain' ? maintenanceMs : defaultHoldMs
   return [{ kind: 'node-down', id, subject: name, severity: 'error', what, why, hint, holdMs }]
 }

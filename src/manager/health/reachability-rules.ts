@@ -2,6 +2,11 @@
 import { parseHostPort } from '#mesh/base/host-port.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import {
+  adviseOnFormerEntry,
+  findNodeAtAddressOf,
+  isFormerEntry,
+} from '#model/cluster/former-entry.ts'
+import {
   clusterAddressOf,
   countObserved,
   maxProbingNodes,
@@ -387,6 +392,9 @@ function explainOutage(
   // Only a running daemon gossips, whatever its ports say.
   if (isPresent(presenceOf(view.observed, nodeId(node.id)))) return null
 
+  const replaced = explainTakenAddress(node, examination)
+  if (replaced !== null) return replaced
+
   if (isOutboundOnly(view, node.id)) {
     return view.observed.dataPath.get(nodeId(node.id)) === true
       ? stoppedDaemon
@@ -427,6 +435,21 @@ function explainOutage(
     'meshd accepts connections but does not respond: it is suspended, or the machine is overloaded',
     `check the load and free memory of the machine, ${readLog}, and restart meshd`,
   )
+}
+
+/** Explains an absent node at whose address a newer node runs. The probes have reached that newer node. */
+function explainTakenAddress(node: ExaminedNode, examination: Examination): Finding | null {
+  const { view } = examination
+  const absent = nodeById(view.catalog, node.id)
+  const newer = absent && findNodeAtAddressOf(view, absent)
+  if (absent === undefined || newer === undefined) return null
+
+  if (isFormerEntry(view, absent)) {
+    const hint = describeLostHome(view, node.id)?.hint ?? adviseOnFormerEntry(absent)
+    return outageOf('the machine has joined again as a new node, and its former node is down', hint)
+  }
+  const hint = adviseOnAbsence(examination, node, 'start it with an address of its own')
+  return outageOf(`it is down, and the node ${newer.name} has its address now`, hint)
 }
 
 /**

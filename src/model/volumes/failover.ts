@@ -1,5 +1,6 @@
 // What a volume needs while its home is lost. The alert, the doctor, the dashboard and
 // `volume restore node/NAME` all follow this one verdict.
+import { adviseOnFormerEntry, isFormerEntry } from '../cluster/former-entry.ts'
 import type { NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { adviseRestore, fallbacksOf } from './advice.ts'
@@ -49,6 +50,10 @@ export function adviseOnLostHome(view: ClusterView, volume: VolumeView, home: No
     ({ Kind, Node }) => Kind === 'current' && Node === home.name,
   )
   if (hasRejoined) return adviseRestore(view, volume)
+  if (isFormerEntry(view, home)) {
+    const mount = `if the new ${home.name} has the disk with the data, mount that disk`
+    return `${mount}; otherwise ${adviseOnFormerEntry(home)}, and then: ${adviseRestore(view, volume)}`
+  }
 
   const start = `start ${home.name} again, which loses nothing; if it is lost,`
   if (failoverStateOf(view, volume) !== 'possible') {
