@@ -257,7 +257,14 @@ function lostContainer({ view, nowMs }: ServiceContext, { id, name }: ServiceVie
  * The health of one slot. A slot whose tasks do not stay running has a title and an error.
  * `recovering` means that its task has outlived its predecessors.
  */
-type SlotHealth = { readonly title: string; readonly error: string } | 'recovering' | 'healthy'
+type SlotHealth = SlotFailure | 'recovering' | 'healthy'
+
+interface SlotFailure {
+  readonly title: string
+  readonly error: string
+  /** The task that has the error, or its successor if the history no longer has that task. */
+  readonly task: TaskView
+}
 
 const isSteady = ({ state, body }: TaskView): boolean => state === 'running' && !body.Restarts
 
@@ -283,8 +290,26 @@ function failing(
     severity: 'error',
     what: `service ${name} ${failure.title}`,
     why: detailOfError(failure.error, listTasks(name)),
-    hint: `see ${listTasks(name)} and \`meshctl service logs ${name}\``,
+    hint:
+      adviseOnTakenPort(context.view, failure) ??
+      `see ${listTasks(name)} and \`meshctl service logs ${name}\``,
   }
+}
+
+/**
+ * Returns the remedy if the engine refuses a task's host port, or else null. After a power cut,
+ * Engine 20.10 can keep a port that no container has (moby/moby#20486). The error only selects a port
+ * of the task's spec, because a worker can report any text.
+ */
+function adviseOnTakenPort({ catalog }: ClusterView, { error, task }: SlotFailure): string | null {
+  const taken = task.spec.hostPorts.find(({ publishedPort }) =>
+    error.includes(`:${publishedPort} failed: port is already allocated`),
+  )
+  const node = nodeById(catalog, task.node ?? '')
+  if (taken === undefined || node === undefined) return null
+
+  const port = `${taken.publishedPort}${taken.protocol === 'tcp' ? '' : `/${taken.protocol}`}`
+  return `on ${node.name}, \`docker ps --filter publish=${port}\` shows the container that has the port; if there is none, the engine has kept the port after a crash: restart the engine with \`systemctl restart docker\`, which also stops the other containers there`
 }
 
 /**
@@ -384,7 +409,7 @@ function healthOfSlot(
   if (newest.hasEnded && decideRestart(history, service, nowMs).kind === 'never') {
     const error = newest.body.Status.Err ?? ''
     const title = 'has a failed task that is not restarted'
-    return newest.state === 'complete' ? 'healthy' : { title, error }
+    return newest.state === 'complete' ? 'healthy' : { title, error, task: newest }
   }
 
   // The history may be shorter than the count that the orchestrator keeps.
@@ -404,7 +429,7 @@ function healthOfStart(view: ClusterView, newest: TaskView, nowMs: number): Slot
   const isLate = newest.isRunnable && newest.state !== 'running'
   const error = isLate ? (taskRecordOf(view.observed, newest)?.err ?? '') : ''
   const isStuck = error !== '' && nowMs - newest.createdAtMs > maxStartMs
-  return isStuck ? { title: 'has a task that does not start', error } : 'healthy'
+  return isStuck ? { title: 'has a task that does not start', error, task: newest } : 'healthy'
 }
 
 /** Judges a slot with a crash loop, by how far its newest task has outlived the crashed tasks. */
@@ -420,7 +445,8 @@ function healthAfterCrashes(
 
   const error = crashes[0]?.body.Status.Err ?? newest.body.PreviousErr ?? 'its tasks exit at once'
   const isRejected = crashes[0]?.state === 'rejected'
-  return { title: isRejected ? 'cannot start its tasks' : 'keeps crashing', error }
+  const title = isRejected ? 'cannot start its tasks' : 'keeps crashing'
+  return { title, error, task: crashes[0] ?? newest }
 }
 
 function isCrash(task: TaskView, service: ServiceView): boolean {

@@ -1,12 +1,14 @@
 // What is reported, when it is over, and what is routine.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { failingServices } from '#manager/health/service-rules.ts'
 import { putOrder } from '#model/certificates/acme-order.ts'
 import { edgeId } from '#model/cluster/edge.ts'
 import type { ServiceSpec, TaskSpec, TaskState } from '#model/docker.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { lastLineOf } from '#node/containers/container-engine.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
+import { examinationOf } from '#test/support/fakes/examination.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { NotifiedCluster } from './notified-cluster.ts'
 
@@ -144,6 +146,25 @@ test('a service that keeps crashing is reported once, however short its history'
     await cluster.run(60)
     await expectEvents(cluster, 'Resolved: Service web keeps crashing')
   }
+})
+
+test('a host port that the engine refuses gets its cure, but only a port of the spec', async () => {
+  const port = { PublishMode: 'host', PublishedPort: 8100, TargetPort: 80 } as const
+  const hintFor = async (refused: number): Promise<string> => {
+    const cluster = await withService({ EndpointSpec: { Ports: [port] } })
+    for (let attempt = 0; attempt < 20; attempt++) {
+      endTasks(cluster, 'failed', `Bind for 0.0.0.0:${refused} failed: port is already allocated`)
+      await cluster.run(6)
+    }
+    return (
+      failingServices(examinationOf({ view: cluster.view, nowMs: cluster.nowMs }))[0]?.hint ?? ''
+    )
+  }
+  assert.match(
+    await hintFor(8100),
+    /^on n\d, `docker ps --filter publish=8100`.*restart the engine/,
+  )
+  assert.match(await hintFor(22), /^see `meshctl service ps/)
 })
 
 test('a service that crashes until its database is up is not reported', async () => {
