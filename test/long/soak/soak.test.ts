@@ -82,7 +82,7 @@ class SoakRun {
     const violations = await rounds.run(plan)
     this.#elapsedMs += Date.now() - startMs
 
-    const { exchanges, writes, commands } = rounds.operator.history
+    const { exchanges, writes, commands, keptPortRestarts } = rounds.operator.history
     for (const { name } of [...plan.actions, ...plan.faults]) this.#count(name, 1)
     for (const { name, code } of commands) this.#count(`exit ${code} of ${name}`, 1)
     this.#count('actions', plan.actions.length)
@@ -90,6 +90,7 @@ class SoakRun {
     this.#count('faults', plan.faults.length)
     this.#count('requests', exchanges.length)
     this.#count('confirmed writes', writes.length)
+    this.#count('engine restarts for a kept port', keptPortRestarts.length)
 
     for (const [check, found] of Map.groupBy(violations, (it) => it.check)) {
       const reasons = found.slice(0, maxReasons).map(({ text }) => text)

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { exitCodes } from '#clients/meshctl/session/command-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { projectMachine, roles, type MachineName } from './cluster.ts'
+import { hostPort, hostPortService } from './kept-port.ts'
 import type { SoakOperator } from './operator.ts'
 import { failOver, rebootLocked, returnToSnapshot } from './recoveries.ts'
 import { deployBroken, undoLastDeploy } from './releases.ts'
@@ -429,6 +430,7 @@ export async function setUp(operator: SoakOperator): Promise<void> {
     `image push ${pushedImage}`,
     `service create --detach --no-resolve-image --name job --mode replicated-job ${image} true`,
     `service create --no-resolve-image --name witness --mode global --network proxy -e SERVICE=witness -l ${witnessLabel} ${image}`,
+    `service create --detach --no-resolve-image --name ${hostPortService} --mode global -p mode=host,published=${hostPort},target=80 ${image}`,
     `${operator.deployCommand('shop', '0')} --detach`,
     operator.deployCommand('blog', '0'),
     operator.deployCommand('news', '0'),

@@ -100,6 +100,8 @@ export interface RoundHistory {
   readonly stuckCommands: string[]
   /** Managers without which the other two could not write. */
   readonly indispensable: string[]
+  /** The nodes whose engine the operator has restarted, because it had kept a host port. */
+  readonly keptPortRestarts: string[]
 }
 
 export const emptyHistory = (faults: readonly string[] = []): RoundHistory => ({
@@ -116,6 +118,7 @@ export const emptyHistory = (faults: readonly string[] = []): RoundHistory => ({
   acceptedBrokenVersions: [],
   stuckCommands: [],
   indispensable: [],
+  keptPortRestarts: [],
 })
 
 /** A node as the API lists it. */

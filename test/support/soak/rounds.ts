@@ -8,6 +8,7 @@ import { SoakClients } from './clients.ts'
 import { machineNames, roles, SoakCluster, type MachineName } from './cluster.ts'
 import { faults } from './faults.ts'
 import { emptyHistory, type HealedState } from './history.ts'
+import { followKeptPortAdvice } from './kept-port.ts'
 import { observe, withExchanges, withFindings, withRoutes } from './observe.ts'
 import { SoakOperator } from './operator.ts'
 import type { PlannedAction, PlannedFault, RoundPlan } from './plan.ts'
@@ -173,6 +174,7 @@ export class SoakRounds implements AsyncDisposable {
     if (isLast || missedIn(state).length === 0) state = await withFindings(state, this.operator)
     if (isLast || missedIn(state).length === 0) state = await withRoutes(state, this.operator)
     this.#state = state
+    await followKeptPortAdvice(this.operator, state)
     return missedIn(state)
   }
 
