@@ -1,6 +1,7 @@
 // Handlers for `/nodes`.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
+import type { Change } from '#mesh/catalog/types.ts'
 import { watchVacancies } from '#model/addresses/report.ts'
 import { storeRemovalWarnings } from '#model/backup/store-node.ts'
 import { deleteChange } from '#model/catalog-object.ts'
@@ -14,7 +15,7 @@ import type { ClusterView } from '#model/observed.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import { adviseRestore, fallbacksOf } from '#model/volumes/advice.ts'
 import { listCopies } from '#model/volumes/copies.ts'
-import { volumesOf } from '#model/volumes/volume.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { anyCase, decodeLeniently } from '../server/decode.ts'
@@ -157,7 +158,7 @@ export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, reques
     rejectManagerRemoval(node, context)
     if (!isForced) rejectHomeRemoval(node, view)
     // The removed node knows the gossip key, which is all that 7946/udp requires.
-    const changes = gossipKeyRotationChanges(view, context)
+    const changes = [...gossipKeyRotationChanges(view, context), ...keepNameOfHome(node, view)]
     const vacancies = await warnOfVacancies(context, () =>
       context.write([deleteChange('node', node.id, node.version), ...changes]),
     )
@@ -169,6 +170,18 @@ export const removeNode: ApiHandler<'DELETE /nodes/{}'> = async (context, reques
     return [...warnings, ...vacancies]
   })
   sendUpdated(request, Warnings)
+}
+
+/** Most volumes that keep the name of a removed home, so that the removal stays a small write. */
+const maxNamedVolumes = 100
+
+/** Returns the changes that let the volumes of a removed node go on showing its name. */
+function keepNameOfHome(node: Stored<Node>, { catalog }: ClusterView): Change[] {
+  const RemovedHome = { ID: node.id, Name: nodeNameOf(node) }
+  return volumesOf(catalog)
+    .filter(({ home }) => home === node.id)
+    .slice(0, maxNamedVolumes)
+    .map((volume) => updateVolume(volume, { ...volume.body, RemovedHome }))
 }
 
 function rejectRunningNode(node: Stored<Node>): never {

@@ -16,6 +16,7 @@ import {
   adoptedVolume,
   deviceAtHome,
   isOnSharedStorage,
+  removedHomeOf,
   type Volume,
   type VolumeView,
 } from '#model/volumes/volume.ts'
@@ -58,6 +59,7 @@ export function prepareRestore(
   const { sources } = chosen
   const { group } = scope
   const home = group.volumes[0]?.home ?? null
+  const removedHome = group.volumes[0] && removedHomeOf(view.catalog, group.volumes[0])
   const IsHomeDown = home !== null && isNodeLost(view, home)
 
   const node = destinationOf(context, view, scope, sources, wanted.Node)
@@ -83,9 +85,10 @@ export function prepareRestore(
     VolumeIDs: group.volumes.map(({ id }) => id),
     IsCopied,
     IsHomeDown,
+    ...(removedHome !== undefined && { IsHomeRemoved: true as const }),
     Node: node?.name ?? '',
     NodeID: node?.id ?? '',
-    Home: home === null ? '' : nameOfNode(view, home),
+    Home: removedHome ?? (home === null ? '' : nameOfNode(view, home)),
     Services: [...new Set(group.users.map(({ service }) => service.name))].sort(),
     Warnings: warnings,
     Now,

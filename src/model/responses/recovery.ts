@@ -60,6 +60,8 @@ export interface VolumeRestorePlan {
   /** A transfer copies the data. Otherwise the node continues with what it has, or with nothing. */
   readonly IsCopied: boolean
   readonly IsHomeDown: boolean
+  /** The home is not only down, but was removed, so it cannot return. */
+  readonly IsHomeRemoved?: true
   /** The name and id of the node that receives the data. Empty if the scheduler chooses it. */
   readonly Node: string
   readonly NodeID: string

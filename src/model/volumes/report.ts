@@ -17,7 +17,13 @@ import {
 import { stackRestoreState } from './stack-restore.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
 import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
-import { deviceAtHome, unstoredVolume, volumesOf, type VolumeView } from './volume.ts'
+import {
+  deviceAtHome,
+  removedHomeOf,
+  unstoredVolume,
+  volumesOf,
+  type VolumeView,
+} from './volume.ts'
 
 /**
  * How the cluster treats a named volume.
@@ -44,6 +50,8 @@ export interface VolumeReport extends TransferReport {
   /** The name of the home, or its id if it was removed. Empty without one. */
   readonly Home: string
   readonly HomeID: string
+  /** The former name of a home that was removed, or its id if that name is not known. */
+  readonly RemovedHome?: string
   readonly Epoch: number | undefined
   readonly Device: string | undefined
   /** What the volume is doing. `waiting`: a service needs it, and no task can start on it. */
@@ -179,6 +187,7 @@ function reportHome(
   const Problems = findProblems(view, { volume, home: Home, uses, copies }, findObstacle)
   const hasError = Problems.some(({ Severity }) => Severity === 'error')
   const Failover = failoverStateOf(view, volume)
+  const RemovedHome = removedHomeOf(view.catalog, volume)
   const DrainWait = describeDrainWait(view, volume)
   const stack = body.StackRestore?.Stack
   const awaitsStack = stack !== undefined && stackRestoreState(view.catalog, stack) !== 'ended'
@@ -196,6 +205,7 @@ function reportHome(
     Kind: body.IsShared ? 'shared' : 'kept',
     Home,
     HomeID: home ?? '',
+    ...(RemovedHome !== undefined && { RemovedHome }),
     Epoch: epoch,
     Device: deviceAtHome(view.observed, volume),
     ...(body.Transfer !== undefined && { State: 'moving' }),

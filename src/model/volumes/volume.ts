@@ -22,6 +22,8 @@ export interface Volume extends TransferFields {
    * existing data, until a task is assigned, and for a shared volume.
    */
   readonly Home: NodeId | null
+  /** The home at the time of its `node rm`, whose name the catalog no longer has. */
+  readonly RemovedHome?: { readonly ID: string; readonly Name: string }
   /**
    * The generation of the volume's data. It starts at 1, and rises whenever another copy becomes
    * the valid copy.
@@ -127,6 +129,18 @@ export const volumesNamed = (catalog: CatalogReader, name: string): VolumeView[]
 /** The kept volumes of a task. An unassigned task has none yet. */
 export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeView[] =>
   (task.body.KeptVolumes ?? []).flatMap((id) => volumeById(catalog, id) ?? [])
+
+/**
+ * Returns the name that a volume's home had before it was removed, or else its id. Undefined unless
+ * the home was removed.
+ */
+export function removedHomeOf(
+  catalog: CatalogReader,
+  { home, body }: VolumeView,
+): string | undefined {
+  if (home === null || catalog.get('node', home) !== undefined) return undefined
+  return body.RemovedHome?.ID === home ? body.RemovedHome.Name : home
+}
 
 /** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
 export const isHeld = ({ body }: VolumeView): boolean =>

@@ -46,6 +46,7 @@ export function describeEffect(plan: VolumeRestorePlan, as?: string): string {
   }
   const start = `${Node || 'A node that fits'} becomes the home${services && `, and ${services} starts there`}.`
   if (Home === '') return start
+  if (plan.IsHomeRemoved) return `${start} Later writes on ${Home} (removed) are lost.`
   if (IsHomeDown) return `${start} Later writes are lost. If ${Home} returns, it keeps its copy.`
   return `${start} Later writes are lost. ${Home} keeps its copy${IsCopied ? ' for seven days' : ''}.`
 }

@@ -106,7 +106,9 @@ function rejectVolumeFlags(flags: RestoreFlags): void {
  */
 async function listLostVolumes({ client }: Session, node: string): Promise<VolumeReport[]> {
   const all = await client.call('GET /mesh/volumes', { query: { filters: '{}' } })
-  const onNode = all.filter(({ Home, HomeID }) => Home !== '' && [Home, HomeID].includes(node))
+  const onNode = all.filter(
+    ({ Home, HomeID, RemovedHome }) => Home !== '' && [Home, HomeID, RemovedHome].includes(node),
+  )
   if (onNode.length === 0) {
     const hint = '`meshctl volume ls` shows the home of each volume'
     throw new CommandError(exitCodes.notFound, { what: `no volume has its home on ${node}`, hint })

@@ -67,7 +67,7 @@ function rowOf(volume: VolumeReport, nowMs: number): ListingRow {
     fields,
     tableOverrides: {
       State: volume.Transfer?.Summary ?? State,
-      Home: Home || none,
+      Home: volume.RemovedHome ? `${volume.RemovedHome} (removed)` : Home || none,
       Services: fields.Services || '-',
     },
   }

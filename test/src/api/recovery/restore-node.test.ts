@@ -1,11 +1,14 @@
 // The failover of a lost node's volumes, and where the members of a service go in a failover.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { newObject, putChange } from '#model/catalog-object.ts'
+import { nodeById } from '#model/node.ts'
 import { namespaceLabel, serviceByName } from '#model/service.ts'
 import { tasksOf } from '#model/task.ts'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
 import { snapshotOf, startCluster } from './backed-up-cluster.ts'
 
 /** Starts a cluster whose node n2 is down. Volumes have their home there, and services are in the stack `app`. */
@@ -169,6 +172,21 @@ test('the refusal of a dump does not advise loading it into a member whose partn
   const { err } = await cluster.restore('keys2')
   assert.match(err, /is a dump\n.*\ntry: if etcd copies its data .* keys2 --empty\n$/)
   assert.match((await cluster.restore('app')).err, /backup dump keys\d.*"Restoring a dump"/)
+})
+
+test('a removed home keeps its name in listings and plans', async () => {
+  await using cluster = await startWithLostNode()
+  await cluster.addService('db', ['rows'])
+  const { mesh } = cluster.api
+  const { id, version, body } = nodeById(mesh.view().catalog, cluster.node(1)) ?? assert.fail()
+  const { ManagerStatus: _demoted, ...node } = body
+  const worker = { ...node, Spec: { ...node.Spec, Role: 'worker' } } as const
+  mesh.apply([putChange(newObject('node', id, worker), version)])
+  await succeeded(cluster.meshctl('node', 'rm', '--force', 'n2'))
+
+  assert.match((await cluster.meshctl('volume', 'ls')).out, /^rows +n2 \(removed\) /m)
+  const { out } = await cluster.restore('node/n2')
+  assert.match(out, /Later writes on n2 \(removed\) are lost\.$/m)
 })
 
 test('the restore of a stack gives two lost members different nodes', async () => {

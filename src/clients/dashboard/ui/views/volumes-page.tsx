@@ -130,7 +130,10 @@ function newestCopyOf({ Copies }: VolumeReport): JSX.Element | string {
 
 const keptColumns: VolumeColumn[] = [
   nameColumn,
-  { title: 'Home', cell: ({ Home }) => Home || '–' },
+  {
+    title: 'Home',
+    cell: ({ Home, RemovedHome }) => (RemovedHome ? `${RemovedHome} (removed)` : Home || '–'),
+  },
   ...commonColumns,
   { title: 'Last backup', class: 'wide', cell: ({ LastBackupAt }) => ageOf(LastBackupAt) },
   { title: 'Last verified', class: 'wide', cell: ({ LastVerifiedAt }) => ageOf(LastVerifiedAt) },
