@@ -13,7 +13,13 @@ import { dataRemedies } from '#model/remedies.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
 import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
-import { defaultHoldMs, detailOfError, type Condition } from './condition.ts'
+import {
+  defaultHoldMs,
+  detailOfError,
+  undecided,
+  type Condition,
+  type Verdict,
+} from './condition.ts'
 
 const problems: Partial<Record<BackupStatus, string>> = {
   failed: 'failed',
@@ -133,10 +139,19 @@ function checkNodes(examination: Examination): Finding[] {
   })
 }
 
+/**
+ * Whether a backup is only overdue because its volume's home was removed. No run can cure that, and the
+ * finding about the volume has the remedy.
+ */
+const waitsForNewHome = ({ Status, Volume, Mount, Node }: BackupReport): boolean =>
+  Status === 'overdue' && Volume !== undefined && Mount === undefined && Node === undefined
+
+const alertIdOf = ({ Target, Name }: BackupReport): string => `${Target}/${Name}`
+
 /** Reports the problem of one repository, if it has one. */
 export function checkBackup(report: BackupReport): Condition[] {
   const { Status, Problem: text, Outcomes, Volume, Name, Target, Node } = report
-  if (text === undefined) return []
+  if (text === undefined || waitsForNewHome(report)) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
   const usualHint = 'correct the cause'
@@ -147,7 +162,7 @@ export function checkBackup(report: BackupReport): Condition[] {
   return [
     {
       kind: 'backup-failed',
-      id: `${Target}/${Name}`,
+      id: alertIdOf(report),
       subject: name,
       severity: 'error',
       nodes: Node === undefined ? [] : [Node],
@@ -166,8 +181,10 @@ export function checkBackup(report: BackupReport): Condition[] {
  * Returns the alert for a repository's problem, if it has one. A notification lacks the whole
  * error, so its hint first says where to find the error.
  */
-export const backupConditions = (report: BackupReport): Condition[] =>
-  checkBackup(report).map((it) => ({ ...it, hint: `see ${listBackups}; ${it.hint}` }))
+export function backupConditions(report: BackupReport): Verdict[] {
+  if (waitsForNewHome(report)) return [undecided('backup-failed', alertIdOf(report))]
+  return checkBackup(report).map((it) => ({ ...it, hint: `see ${listBackups}; ${it.hint}` }))
+}
 
 const countVolumes = (some: BackupReport[]): number =>
   new Set(some.flatMap(({ Volume }) => Volume?.ID ?? [])).size

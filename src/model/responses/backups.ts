@@ -86,6 +86,6 @@ export interface BackupOverview {
   readonly skipped: readonly SkippedMount[]
   /** The services with backup labels that have no target, or no kept volume. */
   readonly unserved: readonly string[]
-  /** The volumes whose only target is their own home. */
+  /** The volumes of services whose only target is their own home. */
   readonly storedAtHome: readonly string[]
 }

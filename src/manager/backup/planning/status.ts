@@ -56,7 +56,8 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
  */
 export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
   const covered = backupSubjectsOf(catalog).filter(({ isCovered }) => isCovered)
-  const storedAtHome = [...Map.groupBy(covered, (it) => it.volume)].flatMap(([volume, subjects]) =>
+  const used = covered.filter(({ users }) => users.length > 0)
+  const storedAtHome = [...Map.groupBy(used, (it) => it.volume)].flatMap(([volume, subjects]) =>
     volume && subjects.every(({ target }) => target.StoreNode === volume.home)
       ? (subjects[0]?.body.Volume?.Name ?? [])
       : [],

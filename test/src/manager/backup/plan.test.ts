@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
-import { backupsCheck } from '#manager/health/backup-rules.ts'
+import { backupConditions, backupsCheck } from '#manager/health/backup-rules.ts'
 import { grantedPassword } from '#model/backup/access.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
@@ -333,6 +333,17 @@ describe('doctor', () => {
     assert.equal(cluster.report('data').Status, 'overdue')
   })
 
+  test('leaves a volume whose home was removed to the finding about that volume', () => {
+    const cluster = backedUp()
+    cluster.remove('node', cluster.node(1))
+    cluster.settle(day)
+    assert.equal(cluster.report('data').Status, 'overdue')
+    assert.deepEqual(findingsOf(cluster), [])
+    // An alert that fired while the node was down is not resolved.
+    const [verdict] = backupConditions(cluster.report('data'))
+    assert.deepEqual([verdict?.kind, verdict?.what], ['backup-failed', undefined])
+  })
+
   test('names the managers that cannot serve backups, and believes no worker', () => {
     const { mesh, nowMs } = backedUp()
     const base = examinationOf({ view: mesh.view(), nowMs })
@@ -401,6 +412,9 @@ describe('doctor', () => {
       findingsOf(cluster).join(),
       /^warning: the only backups of data are on the same node/,
     )
+    cluster.settle()
+    cluster.remove('service', 'db')
+    assert.deepEqual(findingsOf(cluster), [])
   })
 
   test('warns of backup labels without a kept volume or without a target', () => {
