@@ -44,14 +44,14 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
     )
   }
 
-  const dumped = new Set(
-    mounts
-      .filter((it) => it.isWritable && it.class === 'kept' && isDumped({ service, mount: it }))
-      .map(({ source }) => source),
+  // The volumes of different replicas at one path each get the dump of their own task.
+  const dumped = mounts.filter(
+    (it) => it.isWritable && it.class === 'kept' && isDumped({ service, mount: it }),
   )
-  if (dumped.size > 1) {
+  const names = new Set(dumped.map(({ source }) => source))
+  if (names.size > 1 && new Set(dumped.map(({ target }) => target)).size > 1) {
     warnings.push(
-      `backups store the output of mesh.backup.dump in place of the files of ${listOf([...dumped])}. If it does not contain them all, list the others in mesh.backup.include, so that their files are copied`,
+      `backups store the output of mesh.backup.dump in place of the files of ${listOf([...names])}. If it does not contain them all, list the others in mesh.backup.include, so that their files are copied`,
     )
   }
   return [...new Set([...warnings, ...writerWarnings(view, service)])]

@@ -67,7 +67,7 @@ test('a create, an update and a scale warn if tasks would not run alone on their
   assert.match(err, /mesh.backup.dump in place of the files of (rows and repos|repos and rows)/)
   const harmless = [
     ['dumped', dump],
-    ['own-{{.Task.Slot}}', ...two],
+    ['own-{{.Task.Slot}}', ...two, dump],
     ['tmp', ...two, '--label', 'mesh.volume.cache=all'],
     ['nas,volume-driver=other', ...two],
     ['site,readonly', '--update-order', 'start-first'],
