@@ -34,7 +34,9 @@ export const serviceLogs: ApiHandler<'GET /services/{}/logs'> = async (context, 
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec.TaskTemplate),
-    tasks: ({ catalog }) => tasksOfService(catalog, id),
+    // The output on a removed node can never be read again.
+    tasks: ({ catalog }) =>
+      tasksOfService(catalog, id).filter(({ node }) => nodeById(catalog, node ?? '') !== undefined),
     isActive: ({ catalog }) => catalog.get('service', id) !== undefined,
   })
 }

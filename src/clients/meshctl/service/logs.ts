@@ -126,6 +126,7 @@ async function findSubject({ client }: Session, reference: string): Promise<Reso
 
 /**
  * Puts the task's name into a log message: `time details text` becomes `time name | details text`.
+ * It also ends a message without a newline, such as a prompt, because the next name must start a line.
  */
 async function prefixTaskName(
   message: Buffer,
@@ -135,7 +136,13 @@ async function prefixTaskName(
   const timeEnd = timestamps ? message.indexOf(' ') + 1 : 0
   const detailsEnd = message.indexOf(' ', timeEnd) + 1
   const prefix = Buffer.from(await prefixOf(message.toString('utf8', timeEnd, detailsEnd - 1)))
-  return Buffer.concat([message.subarray(0, timeEnd), prefix, message.subarray(detailsEnd)])
+  const lineEnd = Buffer.from(message.at(-1) === 0x0a ? '' : '\n')
+  return Buffer.concat([
+    message.subarray(0, timeEnd),
+    prefix,
+    message.subarray(detailsEnd),
+    lineEnd,
+  ])
 }
 
 /** Builds `name    | ` from the ids in a message's details. With `--details`, the other details follow. */

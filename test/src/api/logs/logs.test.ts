@@ -2,10 +2,12 @@ import assert from 'node:assert/strict'
 import { Agent, request, type IncomingMessage } from 'node:http'
 import { test } from 'node:test'
 import type { ApiDeps } from '#api/server/deps.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { Task } from '#model/docker.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { webSpec } from '../service-spec.ts'
 
 const at = (second: number): string =>
@@ -279,4 +281,18 @@ test('applies backpressure when the client stops reading', async () => {
   })
   assert.ok(printed < 10_000, `${printed} lines were read although the client is not reading`)
   response.destroy()
+})
+
+test('meshctl ends a line without a newline, and the tasks of a removed node are left out', async () => {
+  await using cluster = await startCluster()
+  const { api, logs, tasks } = cluster
+  logs.print(tasks[0] ?? '', { ...line(1, ''), text: Buffer.from('prompt> ') })
+  logs.print(tasks[1] ?? '', line(2, 'next'))
+  const { id, version } =
+    api.mesh.view().catalog.get('node', api.mesh.nodeIds[2] ?? '') ?? assert.fail()
+  api.mesh.apply([deleteChange('node', id, version)])
+
+  const { out, err } = await meshctl(api.socketPath, ['service', 'logs', 'web'])
+  assert.match(out, /^web\.1.*\| prompt> \nweb\.2.*\| next\n$/)
+  assert.equal(err, '')
 })
