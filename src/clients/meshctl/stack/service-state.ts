@@ -61,11 +61,21 @@ export function servesNewVersion({ service, current }: ServiceState, elapsedMs: 
 export const hasUnusualError = (task: ApiTask): boolean =>
   Boolean(task.Status.Err) && routineWaitOf(task) === null
 
-function describeTasks({ service, convergence }: ServiceState): string {
-  const { progress, hasCompleted, isUpdating, failure } = convergence
-  const counts = hasCompleted ? 'completed' : `${progress.running}/${progress.desired} running`
+function describeTasks(state: ServiceState): string {
+  const { service, convergence } = state
+  const { hasCompleted, isUpdating, failure } = convergence
+  const counts = hasCompleted ? 'completed' : describeCounts(state)
   const phase = isUpdating || failure ? phases[service.UpdateStatus?.State ?? ''] : undefined
   return phase === undefined ? counts : `${phase}, ${counts}`
+}
+
+/** Counts the tasks that run, as in `2/3 running`, or in `0/3 updated, 2 running` while an update has old tasks. */
+function describeCounts({ tasks, convergence }: ServiceState): string {
+  const { running: upToDate, desired } = convergence.progress
+  const running = tasks.filter((task) => isRunning(task) && !task.IsLost).length
+  return convergence.isUpdating && running > upToDate
+    ? `${upToDate}/${desired} updated, ${running} running`
+    : `${upToDate}/${desired} running`
 }
 
 const phases: Readonly<Record<string, string>> = {

@@ -67,6 +67,18 @@ test('a timeout between two attempts has the error of the failed task', () => {
   assert.equal(describeLastState(state), '0/1 running: "no such path"')
 })
 
+test('an update that waits counts the old tasks that still run', () => {
+  const tasks = [1, 2].map(
+    (Slot) =>
+      ({ ID: `t${Slot}`, Slot, DesiredState: 'running', Status: { State: 'running' } }) as ApiTask,
+  )
+  const Spec = { Name: 'db', TaskTemplate: {}, Mode: { Replicated: { Replicas: 3 } } }
+  const service = { Spec, UpdateStatus: { State: 'updating' } } as ApiService
+  const convergence = convergenceOf(service, tasks, [], 'update')
+  const state = { service, tasks, current: [], convergence }
+  assert.equal(describeLastState(state), 'updating, 0/3 updated, 2 running')
+})
+
 test('errors and a dry run change nothing', async () => {
   await using server = await startApi()
   const { index } = server.mesh.view().catalog
