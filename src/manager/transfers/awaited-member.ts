@@ -10,6 +10,11 @@ import type { AwaitedMember } from '#model/volumes/transfer.ts'
 import { isHeld, type VolumeView } from '#model/volumes/volume.ts'
 import type { HomeStore } from '../homes/kept-mounts.ts'
 
+/** A member that should run, with its tasks that run or are starting on a node. */
+interface WantedMember extends Member {
+  readonly tasks: readonly TaskView[]
+}
+
 /**
  * Finds the member that a drain must wait for before it stops the tasks of these volumes. Returns
  * null if there is none, or if the volumes have no task that a drain would stop.
@@ -18,7 +23,7 @@ export function findAwaitedMember(store: HomeStore, { users }: VolumeGroup): Awa
   for (const { service, slot } of users) {
     const members = wantedMembersOf(store, service)
     const own = members.find((member) => member.slot === slot)
-    if (own === undefined || tasksAtHome(store, own).length === 0) continue
+    if (own === undefined || own.tasks.length === 0) continue
 
     const others = members.filter((member) => member !== own && member.volumes.some(isPlaced))
     const awaited =
@@ -30,14 +35,23 @@ export function findAwaitedMember(store: HomeStore, { users }: VolumeGroup): Awa
 }
 
 /** Lists the members that should run. A stop, a sleep and the autoscaler give up slots on purpose. */
-function wantedMembersOf(store: HomeStore, service: ServiceView): Member[] {
+function wantedMembersOf(store: HomeStore, service: ServiceView): WantedMember[] {
   const members = membersOf(store, service)
   const isStopped = service.mode.kind === 'replicated' && service.mode.replicas === 0
   if (members.length < 2 || isStopped) return []
-  const tasks = tasksOfService(store.catalog, service.id).filter(holdsSlot)
-  const slots = new Set(tasks.map(({ slot }) => slot))
-  return members.filter(({ slot }) => slots.has(slot))
+
+  // The pass has working copies only of the tasks of the services in its scope.
+  const inScope = store.tasksOf(service.id)
+  const all = inScope.length > 0 ? inScope : tasksOfService(store.catalog, service.id)
+  const bySlot = Map.groupBy(all.filter(holdsSlot), ({ slot }) => slot)
+  return members.flatMap((member) => {
+    const tasks = bySlot.get(member.slot)?.filter(isAssigned)
+    return tasks === undefined ? [] : { ...member, tasks }
+  })
 }
+
+const isAssigned = ({ isRunnable, hasEnded, node }: TaskView): boolean =>
+  isRunnable && !hasEnded && node !== null
 
 /**
  * Whether a volume has had a node. A replica that has never found a node is no part of the database,
@@ -45,22 +59,12 @@ function wantedMembersOf(store: HomeStore, service: ServiceView): Member[] {
  */
 const isPlaced = ({ home, body }: VolumeView): boolean => home !== null || body.Setup === 'empty'
 
-/** Lists the tasks that run, or are starting, on the volumes of a member. */
-const tasksAtHome = (store: HomeStore, { volumes }: Member): TaskView[] =>
-  volumes
-    .flatMap(({ id, home }) =>
-      home === null ? [] : store.tasksOn(home).filter(({ body }) => body.KeptVolumes?.includes(id)),
-    )
-    .filter(({ isRunnable, hasEnded }) => isRunnable && !hasEnded)
-
 /**
  * Whether a member does not run, or has only just started. It gets as much time as in an update, so
  * that it can catch up, and so that a member that keeps crashing never counts as back.
  */
-function isAway(store: HomeStore, service: ServiceView, member: Member): boolean {
-  const task = tasksAtHome(store, member).find(
-    ({ serviceId, state }) => serviceId === service.id && state === 'running',
-  )
+function isAway(store: HomeStore, service: ServiceView, member: WantedMember): boolean {
+  const task = member.tasks.find(({ state }) => state === 'running')
   if (!task?.node || isNodeLost(store, task.node) || member.volumes.some(isHeld)) return true
 
   const { delayMs, monitorMs } = service.rollout
