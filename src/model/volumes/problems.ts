@@ -142,7 +142,9 @@ function checkStart(
   const Nodes = home === '' ? [] : [home]
   const services = uses.filter(wantsTasks).map(({ service }) => service)
   const obstacle = findObstacle(view, volume)
-  if (obstacle?.kind === 'held') return []
+  // While a drain waits, the volume's task keeps running.
+  const isDrainWaiting = obstacle?.kind === 'drained' && volume.body.Drain?.WaitsFor !== undefined
+  if (obstacle?.kind === 'held' || isDrainWaiting) return []
 
   if (obstacle === null || obstacle.kind === 'searching') {
     // The volume is in order, but its home may be paused, or too small for the task.

@@ -44,12 +44,10 @@ class Database extends HomeCluster {
     return this.running.some((task) => task.node === idOf(node))
   }
 
-  /** What `volume ls` and `doctor` say about drains that wait. */
+  /** All that `volume ls` and `doctor` say about the volumes whose drain waits. */
   get waits(): string[] {
     return reportVolumes(this.view, findVolumeProblem).flatMap(({ DrainWait, Problems }) =>
-      Problems.filter((it) => it.Problem === DrainWait?.Problem).map(
-        ({ Problem, Remedy }) => `${Problem}: ${Remedy}`,
-      ),
+      DrainWait ? Problems.map(({ Problem, Remedy }) => `${Problem}: ${Remedy}`) : [],
     )
   }
 }
