@@ -4,14 +4,14 @@ import { isInFuture } from '#mesh/base/clock.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
-import { membersOf, type Member } from '#model/volumes/members.ts'
+import { membersOf, type ServiceMember } from '#model/volumes/members.ts'
 import type { VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import type { AwaitedMember } from '#model/volumes/transfer.ts'
 import { isHeld, type VolumeView } from '#model/volumes/volume.ts'
 import type { HomeStore } from '../homes/kept-mounts.ts'
 
 /** A member that should run, with its tasks that run or are starting on a node. */
-interface WantedMember extends Member {
+interface WantedMember extends ServiceMember {
   readonly tasks: readonly TaskView[]
 }
 

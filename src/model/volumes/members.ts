@@ -13,7 +13,7 @@ import { maxExpandedSlots, servicesOfVolume } from './users.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
 
 /** A replica with volumes of its own. */
-export interface Member {
+export interface ServiceMember {
   readonly slot: number
   /** Empty until the replica has had a task. */
   readonly volumes: readonly VolumeView[]
@@ -39,7 +39,7 @@ const ownNamesOf = (service: ServiceView, slot: number): readonly string[] =>
  * Lists the members of a service, by slot. A stopped service has no replicas, so its members are
  * the slots whose volumes exist.
  */
-export function membersOf(reader: MemberReader, service: ServiceView): Member[] {
+export function membersOf(reader: MemberReader, service: ServiceView): ServiceMember[] {
   const { mode } = service
   if (mode.kind !== 'replicated' || ownNamesOf(service, 1).length === 0) return []
 
@@ -51,7 +51,7 @@ export function membersOf(reader: MemberReader, service: ServiceView): Member[] 
 
   const isStopped = mode.replicas === 0
   const lastSlot = isStopped ? maxExpandedSlots : Math.min(mode.replicas, maxExpandedSlots)
-  const members: Member[] = []
+  const members: ServiceMember[] = []
   for (let slot = 1; slot <= lastSlot; slot++) {
     const volumes = ownNamesOf(service, slot).flatMap(find)
     if (isStopped && volumes.length === 0) break
@@ -61,7 +61,11 @@ export function membersOf(reader: MemberReader, service: ServiceView): Member[] 
 }
 
 /** Lists the other members of a service. Empty unless the volume belongs to a member. */
-function otherMembersOf(reader: MemberReader, service: ServiceView, { id }: VolumeView): Member[] {
+function otherMembersOf(
+  reader: MemberReader,
+  service: ServiceView,
+  { id }: VolumeView,
+): ServiceMember[] {
   const members = membersOf(reader, service)
   const own = members.find(({ volumes }) => volumes.some((volume) => volume.id === id))
   return own === undefined ? [] : members.filter((member) => member !== own)

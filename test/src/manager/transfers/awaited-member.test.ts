@@ -88,7 +88,7 @@ describe('a drain keeps a member running while another member is away', () => {
     const cluster = new Database()
     cluster.drain('b')
     cluster.drain('c')
-    cluster.state = initialLeaderState
+    cluster.leaderState = initialLeaderState
     cluster.setMember('c', 'dead')
     cluster.wait(5000)
     assert.deepEqual(cluster.waits, [])
