@@ -49,12 +49,16 @@ async function advance(totalMs: number): Promise<void> {
 }
 
 /** Sends a request over HTTP, and returns both sockets once the task has received it. */
-async function begin(request: string): Promise<{ client: Socket; task: Socket }> {
+async function begin(
+  request: string,
+  halfCloses = false,
+): Promise<{ client: Socket; task: Socket }> {
   const received = Promise.withResolvers<Socket>()
   const address = await tasks.serve((socket) => socket.once('data', () => received.resolve(socket)))
   await route(address, { protocol: 'http' })
   const client = tasks.client(host, port)
-  client.write(request)
+  if (halfCloses) client.end(request)
+  else client.write(request)
   return { client, task: await received.promise }
 }
 
@@ -134,8 +138,7 @@ test('waits for a task that is slow to read the request body', async () => {
 })
 
 test('ends a request whose client has sent FIN and whose task stays silent', async () => {
-  const { client } = await begin(get())
-  client.end()
+  const { client } = await begin(get(), true)
   assert.equal(await statusAfterWaiting(client, 10_000), 504)
   assert.match(String(logged()[0]?.['detail']), /client has closed/)
 })
