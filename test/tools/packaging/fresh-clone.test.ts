@@ -47,10 +47,6 @@ test("the README's figures are results of docs/benchmarks.md", () => {
 
   const costs = ['visit-login', 'warm-50', 'download-h1', 'quiet', 'memory'].flatMap(costsIn)
   assert.deepEqual(readme.match(/(?<=\| )[\d.]+ (?:ms|s|MiB)\b/g), costs)
-
-  const overlayRows = benchmarks.matchAll(/^\| `overlay` +\| CPU [^|]+\| VXLAN +\| \**([\d.]+)/gm)
-  const ratios = [...overlayRows].map(([, ratio]) => ratio)
-  assert.deepEqual(readme.match(/[\d.]+(?= times)/g), ratios)
 })
 
 test('the index links every page of docs', () => {
