@@ -16,7 +16,7 @@ export interface HostCosts {
  * The load-balancing algorithms. Call `begin`, `offer` each eligible endpoint, then `pick`.
  *
  * Endpoints fall into priority levels, and only the best level is used. From worst to least bad, an
- * endpoint is demoted for being ejected, for being on a degraded node and, with `mesh.prefer`, for
+ * endpoint is demoted for being ejected, for having its share of `mesh.max-requests`, for being on a degraded node and, with `mesh.prefer`, for
  * being on another node or site. A demoted endpoint is still picked if there is no better one.
  *
  * One client's requests can cause errors, so those do not override what the user has asked for. With
@@ -53,13 +53,15 @@ export class HostPicker {
     this.#balance = balance
   }
 
-  offer(endpoint: Endpoint, ejection: HostFailure | null): void {
+  offer(endpoint: Endpoint, ejection: HostFailure | null, hasShare = false): void {
     const isRemote =
       endpoint.isOffSite === true ||
       (this.#preferredNode !== null && endpoint.node !== this.#preferredNode)
     // A node whose daemon restarts, or that is only suspected, still has the state of its clients.
     const isDegraded = !endpoint.preferred && this.#balance !== 'source-hash'
-    const rank = this.#rankOf(ejection) + (isDegraded ? 4 : 0) + (isRemote ? 2 : 0)
+    const isFull = hasShare && this.#balance !== 'source-hash'
+    const rank =
+      this.#rankOf(ejection) + (isFull ? 8 : 0) + (isDegraded ? 4 : 0) + (isRemote ? 2 : 0)
     if (this.#count > 0 && rank > this.#rank) return
     if (rank < this.#rank) this.#count = 0
     this.#rank = rank
@@ -89,7 +91,7 @@ export class HostPicker {
 
   #rankOf(ejection: HostFailure | null): number {
     if (ejection === null || (ejection !== 'refusal' && this.#balance === 'source-hash')) return 0
-    return ejection === 'error' && this.#hasPreference ? 1 : 8
+    return ejection === 'error' && this.#hasPreference ? 1 : 16
   }
 
   #candidateAt(index: number): Endpoint | null {

@@ -47,6 +47,9 @@ export class LimitPermit {
   readonly request: LimitedRequest
   readonly #limiter: RequestLimiter
   #state: 'idle' | 'waiting' | 'active' = 'idle'
+  #max = Infinity
+  /** The task that has the active request, or null. */
+  #task: string | null = null
 
   constructor(
     limiter: RequestLimiter,
@@ -62,10 +65,26 @@ export class LimitPermit {
 
   /** Returns whether the request may be sent: it is active, or it is next and fewer than `max` are. */
   tryActivate(max: number): boolean {
+    this.#max = max
     if (this.#state === 'active') return true
     if (!this.#limiter.tryActivate(this, this.#state === 'waiting', max)) return false
     this.#state = 'active'
     return true
+  }
+
+  /**
+   * Whether a task has its share of the limit already. The other tasks then get the request, or a task
+   * that hangs would soon have all active requests, and so stop the whole service.
+   */
+  hasShare(task: string, taskCount: number): boolean {
+    return taskCount > 1 && this.#limiter.countActiveAt(task) >= this.#max / taskCount
+  }
+
+  /** Counts the active request for a task, and no longer for its former task. */
+  assign(task: string | null): void {
+    if (this.#task !== null) this.#limiter.addActiveAt(this.#task, -1)
+    if (task !== null) this.#limiter.addActiveAt(task, 1)
+    this.#task = task
   }
 
   /** Lines up a request that could not become active. It keeps its place if it waits already. */
@@ -78,6 +97,7 @@ export class LimitPermit {
   release(): void {
     const state = this.#state
     this.#state = 'idle'
+    this.assign(null)
     if (state === 'waiting') this.#limiter.dequeue(this)
     if (state === 'active') this.#limiter.deactivate(this)
   }
@@ -145,6 +165,16 @@ export class RequestLimiter {
     // A codec is on the stack, and another request would overwrite the codec's scratch buffers.
     const queue = this.#queues.get(key)
     if (queue !== undefined) this.#deps.defer(() => this.#giveTurns(queue))
+  }
+
+  countActiveAt(task: string): number {
+    const { counts } = this.#deps
+    return counts.count(countTables.active, counts.keyOf(task))
+  }
+
+  addActiveAt(task: string, delta: number): void {
+    const { counts } = this.#deps
+    counts.add(countTables.active, counts.keyOf(task), delta)
   }
 
   enqueue(permit: LimitPermit): void {

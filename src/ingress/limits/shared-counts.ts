@@ -25,7 +25,7 @@ export const countTables = {
   windows: 8,
   /** The pending requests of each service. */
   pending: 9,
-  /** The requests of each service that count against `mesh.max-requests`. */
+  /** The requests of each service, and of each task, that count against `mesh.max-requests`. */
   active: 10,
   /** For each service, how urgently a thread waits for that limit; see `RequestLimiter`. */
   precedence: 11,

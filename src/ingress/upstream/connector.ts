@@ -321,8 +321,10 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
       this.#source,
       this.stickyTask,
       this.bucket,
+      this.limitPermit,
     )
     if (endpoint === null) return this.#waitForHost()
+    this.limitPermit?.assign(endpoint.task)
     this.endpoint = endpoint
     if (this.#splitStats !== null) this.#beginAttempt(this.#splitStats, endpoint)
     const pooled = this.#handler.acquireHost(endpoint, showsClient(upstream, endpoint))

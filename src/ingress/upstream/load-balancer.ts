@@ -3,6 +3,7 @@ import type { Random } from '#mesh/base/random.ts'
 import { HostPicker, type HostCosts } from '../balancing/host-picker.ts'
 import type { HostFailure } from '../balancing/outlier-detector.ts'
 import { allEndpointsOf, type Endpoint } from '#wire/tables/route-table.ts'
+import type { LimitPermit } from '../limits/request-limiter.ts'
 import type { Dialer } from './dialer.ts'
 import type { Route, RouteIndex } from './route-index.ts'
 
@@ -43,6 +44,7 @@ export class LoadBalancer {
    * @param source - The client's address, for `source-hash`.
    * @param stickyTask - It is picked if it is eligible. Only the client's own dial shows that it has failed.
    * @param bucket - Only for an upstream with a split; see `previewBucket`.
+   * @param permit - Only for a request that counts against `mesh.max-requests`.
    * @returns Null if no host is eligible.
    */
   pick(
@@ -51,14 +53,15 @@ export class LoadBalancer {
     source: string,
     stickyTask: string | null = null,
     bucket: number | null = null,
+    permit: LimitPermit | null = null,
   ): Endpoint | null {
     const { control, endpoints } = route.upstream
     if (control?.split === undefined) {
-      return this.#pickHost(route, excluded, source, stickyTask, null)
+      return this.#pickHost(route, excluded, source, stickyTask, null, permit)
     }
     // The version comes first. In one pool, the balancer would avoid a bad canary, and so hide it.
     const pickOf = (isCanary: boolean): Endpoint | null =>
-      this.#pickHost(route, excluded, source, stickyTask, isCanary)
+      this.#pickHost(route, excluded, source, stickyTask, isCanary, permit)
     const { percent } = control.split
     if (bucket === previewBucket) return pickOf(true)
     if (percent === 0) return pickOf(false)
@@ -110,6 +113,7 @@ export class LoadBalancer {
     source: string,
     stickyTask: string | null,
     isCanary: boolean | null,
+    permit: LimitPermit | null,
   ): Endpoint | null {
     const { routes, dialer } = this.#deps
     const self = routes.table?.self
@@ -120,7 +124,8 @@ export class LoadBalancer {
       if (isCanary !== null && (endpoint.isCanary === true) !== isCanary) continue
       if (excluded.has(task) || routes.isDraining(task) || !dialer.isReachable(endpoint)) continue
       if (task === stickyTask) return endpoint
-      this.#picker.offer(endpoint, this.#stats.ejectionOf?.(task) ?? null)
+      const hasShare = permit?.hasShare(task, upstream.endpoints.length)
+      this.#picker.offer(endpoint, this.#stats.ejectionOf?.(task) ?? null, hasShare)
     }
     const sequence = upstream.pickSequence
     if (options.balance === 'round-robin') upstream.pickSequence = (sequence + 1) % 2 ** 30

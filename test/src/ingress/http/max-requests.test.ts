@@ -183,6 +183,21 @@ test('in a restart the surplus waits for longer than 10 s, and the next task get
   assert.deepEqual((await Promise.all(responses)).map(statusOf), [200, 200])
 })
 
+test('a task that hangs gets only its share of the limit, so the other task goes on serving', async (t) => {
+  const { proxy, address, received, send, untilReceived } = await openService(t)
+  const healthy = await proxy.tasks.serve((socket) => socket.on('data', () => socket.write(ok)))
+  proxy.control({ ...control, maxRequests: 4 })
+  proxy.route({ hung: address, healthy }, { balance: 'round-robin' })
+
+  for (const paths of [['a'], ['a', 'b']]) {
+    void send(paths.at(-1) ?? '')
+    await untilReceived(...paths)
+    assert.equal(statusOf(await send('page')), 200)
+  }
+  for (let count = 0; count < 6; count++) assert.equal(statusOf(await send('page')), 200)
+  assert.equal(received.size, 2)
+})
+
 test('without the label, the waiting requests are sent', async (t) => {
   const { proxy, serve, send, untilPending, untilReceived } = await openService(t)
   void send('first')
