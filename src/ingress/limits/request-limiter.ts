@@ -5,6 +5,8 @@ import { countTables, type SharedCounts } from './shared-counts.ts'
 
 /** Longest wait of a request above the limit, while a task serves. */
 export const maxLimitWaitMs = 10_000
+/** How long a request counts while its body has not reached the task. */
+const maxUploadMs = 1000
 /** How often a thread with waiting requests looks whether another thread has made room. */
 const roundMs = 10
 /**
@@ -50,6 +52,7 @@ export class LimitPermit {
   #max = Infinity
   /** The task that has the active request, or null. */
   #task: string | null = null
+  #cancelUploadCheck: (() => void) | null = null
 
   constructor(
     limiter: RequestLimiter,
@@ -87,6 +90,17 @@ export class LimitPermit {
     this.#task = task
   }
 
+  /**
+   * Releases the permit unless the request's body reaches the task soon. The client sets that pace, so
+   * a few idle uploads would otherwise lock the service.
+   */
+  watchUpload(clock: Clock, isSent: () => boolean): void {
+    this.#cancelUploadCheck?.()
+    this.#cancelUploadCheck = clock.after(maxUploadMs, () => {
+      if (!isSent()) this.release()
+    })
+  }
+
   /** Lines up a request that could not become active. It keeps its place if it waits already. */
   wait(): void {
     if (this.#state === 'idle') this.#limiter.enqueue(this)
@@ -98,6 +112,7 @@ export class LimitPermit {
     const state = this.#state
     this.#state = 'idle'
     this.assign(null)
+    this.#cancelUploadCheck?.()
     if (state === 'waiting') this.#limiter.dequeue(this)
     if (state === 'active') this.#limiter.deactivate(this)
   }

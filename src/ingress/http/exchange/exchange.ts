@@ -494,6 +494,7 @@ export class Exchange
       this.#download = new BufferedResponse(stream, this.#buffering, handler)
     }
     stream.sendHead(this.#head, this.#listener.options.maxHeadBytes, this.#download ?? handler)
+    if (this.#connector.limitPermit !== null && !this.#isSent) this.#watchUpload()
     this.#upload?.sendTo(stream)
     for (const chunk of this.#retryBuffer.chunks) stream.sendSaved(chunk)
     // This forwards buffered body data together with the head. It may also end the request.
@@ -860,6 +861,10 @@ export class Exchange
     stream.setHandler(new AbandonedRequest(stream, permit, responseTimeoutMs, this.#context.deps))
     this.#connector.limitPermit = null
     return true
+  }
+
+  #watchUpload(): void {
+    this.#connector.limitPermit?.watchUpload(this.#context.deps.clock, () => this.#isSent)
   }
 
   /** Whether the whole request body has gone to the task. */

@@ -157,6 +157,25 @@ test('an upload that breaks off makes room at once', async (t) => {
   await untilReceived('upload', 'next')
 })
 
+test('an upload counts for at most a second, and a complete POST until its response', async (t) => {
+  const { clock, proxy, send, untilPending, untilReceived } = await openService(t)
+  const post = (path: string, body: string): void => {
+    const client = proxy.client().on('error', () => {})
+    client.write(`${get(`POST /${path} HTTP/1.1`, 'Content-Length: 5')}${body}`)
+  }
+  post('idle', 'x')
+  await untilReceived('idle')
+  post('complete', 'xxxxx')
+  await untilPending(1)
+
+  clock.advance(1010)
+  await untilReceived('idle', 'complete')
+  void send('next')
+  await untilPending(1)
+  clock.advance(5000)
+  await untilPending(1)
+})
+
 test('in a restart the surplus waits for longer than 10 s, and the next task gets no more than the limit', async (t) => {
   const { clock, proxy, serve, send, answer, untilPending, untilReceived } = await openService(t)
   const first = send('first')
