@@ -1,7 +1,12 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import type { LimitPermit } from '../../limits/request-limiter.ts'
-import { plainBody, type BodyFormat } from '../message/message.ts'
+import {
+  plainBody,
+  type BodyFormat,
+  type BufferSlice,
+  type ResponseHead,
+} from '../message/message.ts'
 import type { ResponseHandler, UpstreamStream } from '../message/streams.ts'
 import type { HttpDeps } from './http-context.ts'
 import { halfClosedHeadMs } from './timeouts.ts'
@@ -40,14 +45,16 @@ export class AbandonedRequest implements ResponseHandler {
     this.#end()
   }
 
-  // The stream is reset at the head of its response, and an upgrade is never limited.
+  onUpgrade(_head: ResponseHead, connection: ByteStream, rest: BufferSlice | null): void {
+    if (rest !== null) this.#deps.loop.release(rest.slab)
+    connection.reset()
+    this.#end()
+  }
+
+  // The stream is reset at the head of its response.
 
   onResponseData(slab: Slab): void {
     this.#deps.loop.release(slab)
-  }
-
-  onUpgrade(_head: unknown, connection: ByteStream): void {
-    connection.reset()
   }
 
   onResponseEnd(): void {}

@@ -35,16 +35,16 @@ export function admitRequest(
 /**
  * Returns the priority of a request above `mesh.max-requests`, or null if that limit does not apply. A
  * subrequest or a call between services is a part of a request that was admitted already, and could
- * otherwise wait for that very request. A WebSocket is rarely served by the workers that the limit protects.
+ * otherwise wait for that very request.
  *
  * @param edge - The request's filter, or null on a published port.
  */
 export function priorityOf(
-  { fields, upgrade }: RequestHead,
+  { fields }: RequestHead,
   { port, route }: RequestListener,
   edge: Pick<EdgeFilter, 'userName' | 'isOwnProbe'> | null,
 ): RequestPriority | null {
-  if (port === 0 || route.upstream.isInternal || upgrade !== '') return null
+  if (port === 0 || route.upstream.isInternal) return null
 
   // A login of the edge may have removed the credentials.
   const isKnownToEdge = edge !== null && (edge.userName !== '' || edge.isOwnProbe)

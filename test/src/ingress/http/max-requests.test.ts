@@ -94,6 +94,27 @@ test('the head of a response makes room, and so does a failure', async (t) => {
   await untilReceived('download', 'broken', 'next')
 })
 
+test('a WebSocket counts until its handshake is answered, also after its client has gone', async (t) => {
+  const { proxy, send, answer, untilPending, untilReceived } = await openService(t)
+  const upgrade = ['Connection: upgrade', 'Upgrade: websocket']
+  const accepted = `HTTP/1.1 101 Switching Protocols\r\n${upgrade.join('\r\n')}\r\n\r\nhello`
+  const gone = proxy.client().on('error', () => {})
+  gone.write(get('GET /gone HTTP/1.1', ...upgrade))
+  await untilReceived('gone')
+  gone.resetAndDestroy()
+  await eventually(() => assert.equal(proxy.upstream.counters.inFlight, 0))
+
+  void send('socket', ...upgrade)
+  await untilPending(1)
+  answer('gone', accepted)
+  await untilReceived('gone', 'socket')
+
+  void send('next')
+  await untilPending(1)
+  answer('socket', accepted)
+  await untilReceived('gone', 'socket', 'next')
+})
+
 test('a client that leaves the queue is dropped', async (t) => {
   const { proxy, send, answer, untilPending, untilReceived } = await openService(t)
   void send('first')
@@ -229,7 +250,7 @@ test('without the label, the waiting requests are sent', async (t) => {
   await untilReceived('first', 'second')
 })
 
-test("a service's sites share the limit, which leaves out WebSockets and logins", async (t) => {
+test("a service's sites share the limit, which leaves out logins", async (t) => {
   const { proxy, address, send, untilPending, untilReceived } = await openService(t)
   const upstream = { tasks: { task: address }, readiness: ready, control }
   const lists = { requestHeaders: [], responseHeaders: [], responseCookies: [] }
@@ -244,10 +265,8 @@ test("a service's sites share the limit, which leaves out WebSockets and logins"
   void sendRaw(proxy, 'GET /other HTTP/1.1\r\nHost: other\r\n\r\n')
   await untilPending(1)
 
-  void send('socket', 'Connection: upgrade', 'Upgrade: websocket')
-  await untilReceived('first', 'socket')
   void sendRaw(proxy, 'GET /secret HTTP/1.1\r\nHost: guarded\r\n\r\n')
-  await untilReceived('first', 'socket', 'login')
+  await untilReceived('first', 'login')
 })
 
 test('calls between services are not limited', async (t) => {
