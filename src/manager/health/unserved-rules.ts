@@ -202,7 +202,7 @@ function describeErrors({ Kind, Name, nodes, logins, isLimited }: BackendFacts):
     what: `requests to ${Kind} ${Name} keep failing`,
     whatWas: `requests to ${Kind} ${Name} failed`,
     why: `on ${nodes}, at least a third of the latest requests got a 5xx or a broken response${blameLogins(logins)}${surplus}`,
-    hint: `see why in \`meshctl tap --errors\`, ${logins && 'check the login server, '}and read the log of ${Name}`,
+    hint: `see why in \`meshctl tap --errors\`, ${logins && 'check the login server, '}and read the log of ${Name}; \`meshctl tap --summary\` shows whether it is flooded`,
   }
 }
 
@@ -221,9 +221,10 @@ function hintForLeaving({ Kind, Name, isLimited }: BackendFacts): string {
     return 'see the slow paths and the busiest clients in `meshctl tap --summary`, and block those that flood it'
   }
   const look = `see the slow paths and the busiest clients in \`meshctl tap ${Name} --summary\``
+  const restart = `restart it with \`meshctl service restart ${Name}\` to drop its backlog`
   return isLimited
-    ? `it has ${maxRequestsLabel} already, so ${look}; if most time is "wait", block the clients that flood it or add replicas; if it is "answer", lower the limit or read the log of ${Name}`
-    : `${look}; if it is flooded, run \`meshctl service update --label-add ${maxRequestsLabel}=N ${Name}\`, where N is about twice the number of the application's workers`
+    ? `it has ${maxRequestsLabel} already; if you set that during the flood, ${restart}; otherwise ${look}; if most time is "wait", block the clients that flood it or add replicas; if it is "answer", lower the limit or read the log of ${Name}`
+    : `${look}; if it is flooded, run \`meshctl service update --label-add ${maxRequestsLabel}=N ${Name}\`, where N is about twice the number of the application's workers, and then ${restart}`
 }
 
 /**

@@ -230,7 +230,10 @@ test('a site that has a limit already is not told to set one', async () => {
   const ids = [cluster.service('web').id]
   patchRecord(cluster, 'n2', { unansweredBackends: ids })
   const finding = reportOf(cluster).Findings.find(({ Check }) => Check === 'routes')
-  assert.match(finding?.Remedy ?? '', /^it has mesh.max-requests already, .*tap web --summary/)
+  assert.match(
+    finding?.Remedy ?? '',
+    /^it has mesh.max-requests already; .*service restart web.*tap web --summary/,
+  )
 
   patchRecord(cluster, 'n2', { failingBackends: ids })
   assert.match(problemsOf(cluster, 'routes'), /keep failing.* at its mesh.max-requests get 503$/)
