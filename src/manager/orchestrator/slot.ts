@@ -32,8 +32,7 @@ export function buildSlot(
   tasks: readonly TaskView[],
 ): Slot {
   const runnable = tasks.filter((task) => task.isRunnable)
-  const isDraining = (task: TaskView): boolean =>
-    changeSet.nodeOf(task)?.availability === 'drain' && !staysForVolume(changeSet, task)
+  const isDraining = (task: TaskView): boolean => mustLeaveNode(changeSet, task)
   // A drain asks nothing of a successor, so the update replaces a task that has yet to answer.
   const isDirty = (task: TaskView): boolean =>
     needsNewTask(changeSet.catalog, task, service, changeSet.nodeOf(task)) ||
@@ -48,6 +47,10 @@ export function buildSlot(
   const surplus = runnable.filter((task) => task !== successor && task !== outgoing)
   return { number, tasks, dirty, draining, successor, surplus }
 }
+
+/** Whether a task's node is drained, and the task does not stay for the sake of a volume. */
+const mustLeaveNode = (changeSet: ChangeSet, task: TaskView): boolean =>
+  changeSet.nodeOf(task)?.availability === 'drain' && !staysForVolume(changeSet, task)
 
 /** Creates a task for a slot. Returns null if none can be created now. */
 export type CreateTask = (options: Omit<NewTaskOptions, 'slot'>) => TaskView | null
@@ -73,9 +76,10 @@ export function reconcileSlot(
   const outgoing = outgoingOf(slot)
   if (slot.successor !== null) {
     for (const task of outgoing) {
-      if (mustStop || mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs })) {
-        stopOutgoing(changeSet, slot, task)
-      }
+      // The successor of an update cannot be prepared at a home that is drained.
+      const isHomeDrained = Boolean(task.body.KeptVolumes?.length) && mustLeaveNode(changeSet, task)
+      const isReplaced = mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs })
+      if (mustStop || isHomeDrained || isReplaced) stopOutgoing(changeSet, slot, task)
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)

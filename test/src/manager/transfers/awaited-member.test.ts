@@ -117,6 +117,22 @@ describe('a drain keeps a member running while another member is away', () => {
     assert.deepEqual([cluster.runsOn('c'), cluster.waits], [false, []])
   })
 
+  test('until that member is back, also if an update has begun meanwhile', () => {
+    const cluster = new Database()
+    cluster.drain('b')
+    cluster.drain('c')
+    cluster.patchSpec('db', { TaskTemplate: { ...TaskTemplate, ForceUpdate: 1 } })
+    cluster.wait(70_000)
+    assert.ok(cluster.runsOn('a') && cluster.runsOn('c'))
+
+    cluster.setAvailability('b', 'active')
+    for (let round = 0; round < 20; round++) {
+      cluster.wait(3000)
+      assert.ok(cluster.running.length >= 2, 'two members run at all times')
+    }
+    assert.deepEqual([cluster.runsOn('c'), cluster.waits], [false, []])
+  })
+
   test('until the service is stopped', () => {
     const cluster = new Database()
     cluster.drain('b', 'c')
