@@ -180,7 +180,7 @@ function explainNewer(
           return { it, reason: 'missing', text: `${subject} is newer, but the target lacks it` }
         }
         if (isDump && !it.IsDump) {
-          const text = `${subject} is newer, and has the files, because the service had no task then; \`meshctl volume restore ${repository.Volume?.Name}\` restores those`
+          const text = `${subject} is newer, and has the files, because the service had no task then`
           return { it, reason: 'files', text }
         }
         const text = `${subject} is newer, but has only ${describeShrinkage(it)}; --at ${it.ID} selects it`
