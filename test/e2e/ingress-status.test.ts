@@ -204,7 +204,8 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     try {
       await waitForOutput(/services: 1, by cpu[^]*web +2 /)
       terminal.stdin.write('rv')
-      await waitForOutput(/tasks: 2, by requests[^]*web\.2 +n\d /)
+      // Two tasks, and the rest of three machines.
+      await waitForOutput(/tasks: 5, by requests[^]*web\.2 +n\d /)
       terminal.stdin.write('q')
       await closed
     } finally {
@@ -291,6 +292,6 @@ describe('ingress status, metrics and access log, on a manager and two workers',
     })
     const { stdout, stderr } = await at(0).meshctl('top')
     assert.match(stderr, /^warning: node n3 is down$/m)
-    assert.match(stdout, /^web +\d /m)
+    assert.match(stdout, /^web +\d(?:\+\?)? /m)
   })
 })
