@@ -56,7 +56,7 @@ export const doctorScenarios: readonly Scenario[] = [
       for (const name of ['images', 'backups', 'notifications']) assert.ok(!passed.includes(name))
       assert.match(
         Checks.find(({ Name }) => Name === 'confinement')?.Summary ?? '',
-        /^the ingress has its own user, 2 capabilities, no_new_privs, seccomp.*; rsync, restic and rclone have no_new_privs, seccomp/,
+        /^the ingress has its own user, 3 capabilities, no_new_privs, seccomp.*; rsync, restic and rclone have no_new_privs, seccomp/,
       )
       const { files } = await saveBundle(daemon)
       for (const { name } of fixture.machines) {
