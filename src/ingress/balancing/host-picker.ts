@@ -16,8 +16,9 @@ export interface HostCosts {
  * The load-balancing algorithms. Call `begin`, `offer` each eligible endpoint, then `pick`.
  *
  * Endpoints fall into priority levels, and only the best level is used. From worst to least bad, an
- * endpoint is demoted for being ejected, for having its share of `mesh.max-requests`, for being on a degraded node and, with `mesh.prefer`, for
- * being on another node or site. A demoted endpoint is still picked if there is no better one.
+ * endpoint is demoted for being ejected, for having its share of `mesh.max-requests`, for being on a
+ * degraded node and, with `mesh.prefer`, for being on another node or site. A demoted endpoint is still
+ * picked if there is no better one.
  *
  * One client's requests can cause errors, so those do not override what the user has asked for. With
  * `source-hash` only a refusal demotes, and with `mesh.prefer` error statuses demote least of all.

@@ -147,6 +147,7 @@ export class RequestLimiter {
     this.#deps = deps
   }
 
+  /** Returns the permit of a new request, which is neither active nor waiting yet. */
   createPermit(serviceId: string, priority: RequestPriority, request: LimitedRequest): LimitPermit {
     return new LimitPermit(this, this.#deps.counts.keyOf(serviceId), priority, request)
   }
