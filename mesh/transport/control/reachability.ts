@@ -27,8 +27,14 @@ export function probePort(port: PortAddress, nonce: string): Promise<string | nu
 }
 
 /** Checks that a TCP connection to `address` succeeds. Returns the reason for failure, or null. */
-export const probeTcpConnect = (address: string, localAddress?: string): Promise<string | null> =>
-  probeTcp(address, '', localAddress)
+export async function probeTcpConnect(
+  address: string,
+  localAddress?: string,
+): Promise<string | null> {
+  const reason = await probeTcp(address, '', localAddress)
+  // The server has accepted the connection, and has reset it before this process saw the connection open.
+  return reason === 'ECONNRESET' ? null : reason
+}
 
 /** The result of a probe that timed out. */
 export const noResponse = 'no response'

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { test } from 'node:test'
+import { Worker } from 'node:worker_threads'
 import { isFault } from '#mesh/base/mesh-error.ts'
 import {
   probePort,
@@ -27,6 +28,23 @@ test('the responder replies with the nonce on each port, and releases the ports'
   }
   assert.equal(await probePort(ports[0] as PortAddress, nonce), 'ECONNREFUSED')
   assert.equal(await probeTcpConnect(`${host}:2377`), 'ECONNREFUSED')
+})
+
+test('a connection that is reset at once counts as accepted', async () => {
+  const resets = new Int32Array(new SharedArrayBuffer(4))
+  const server = `
+    const { parentPort, workerData } = require('node:worker_threads')
+    const onReset = () => (Atomics.store(workerData, 0, 1), Atomics.notify(workerData, 0))
+    require('node:net')
+      .createServer((socket) => socket.once('close', onReset).resetAndDestroy())
+      .listen(2378, '${host}', () => parentPort.postMessage('listening'))`
+  await using worker = new Worker(server, { eval: true, workerData: resets })
+  await once(worker, 'message')
+
+  // This thread stands still from its connect(2) until the reset, as on a busy machine.
+  const probe = probeTcpConnect(`${host}:2378`)
+  process.nextTick(() => Atomics.wait(resets, 0, 0, 10_000))
+  assert.equal(await probe, null)
 })
 
 test('a probe fails if the port replies with another nonce', async () => {
