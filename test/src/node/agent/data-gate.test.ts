@@ -54,7 +54,10 @@ test('a task waits for the disk of its volume, and starts once that is mounted',
   await fixture.assign('t1', kept())
   await fixture.clock.run(60_000)
   assert.deepEqual(verbs(fixture), [])
-  assert.match(fixture.task('t1')?.err ?? '', /volume data is empty.*mount its disk.*volume inspect data/)
+  assert.match(
+    fixture.task('t1')?.err ?? '',
+    /volume data is empty.*mount its disk.*volume inspect data/,
+  )
   fixture.engine.disk.mount('data')
   await fixture.clock.run(3000)
   assert.equal(fixture.task('t1')?.state, 'running')
