@@ -94,9 +94,9 @@ export class LimitPermit {
    * Releases the permit unless the request's body reaches the task soon. The client sets that pace, so
    * a few idle uploads would otherwise lock the service.
    */
-  watchUpload(clock: Clock, isSent: () => boolean): void {
+  watchUpload(isSent: () => boolean): void {
     this.#cancelUploadCheck?.()
-    this.#cancelUploadCheck = clock.after(maxUploadMs, () => {
+    this.#cancelUploadCheck = this.#limiter.clock.after(maxUploadMs, () => {
       if (!isSent()) this.release()
     })
   }
@@ -153,6 +153,10 @@ export class RequestLimiter {
   }
 
   // Called by the permits.
+
+  get clock(): Clock {
+    return this.#deps.clock
+  }
 
   tryActivate(permit: LimitPermit, isWaiting: boolean, max: number): boolean {
     const { counts } = this.#deps

@@ -864,7 +864,7 @@ export class Exchange
   }
 
   #watchUpload(): void {
-    this.#connector.limitPermit?.watchUpload(this.#context.deps.clock, () => this.#isSent)
+    this.#connector.limitPermit?.watchUpload(() => this.#isSent)
   }
 
   /** Whether the whole request body has gone to the task. */
