@@ -1,6 +1,7 @@
 // Handlers for the last day of CPU and memory. None needs a leader.
 import * as z from 'zod'
 import { nodeById } from '#model/node.ts'
+import { maxNamedUsers } from '#model/stats/overload.ts'
 import type { UsagePeaks, UsageSeries } from '#model/stats/stats-api.ts'
 import { usageStepMs, usageSteps } from '#model/stats/usage-history.ts'
 import { figureSchema } from '#wire/ingress-counts.ts'
@@ -14,7 +15,9 @@ const StepSeconds = usageStepMs / 1000
 const peaks = z.array(figureSchema.nullable()).max(usageSteps)
 const seriesSchema = z.object({
   Total: peaks,
-  Largest: z.array(z.object({ Kind: userKindSchema, Name: userNameSchema, Peaks: peaks })).max(3),
+  Largest: z
+    .array(z.object({ Kind: userKindSchema, Name: userNameSchema, Peaks: peaks }))
+    .max(maxNamedUsers),
 })
 const schema: z.ZodType<UsagePeaks> = z.object({ Cpus: seriesSchema, MemoryBytes: seriesSchema })
 

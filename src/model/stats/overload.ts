@@ -36,7 +36,8 @@ const reportPeriodMs = 60_000
 const pauseMs = 4000
 /** Most overloads of a kind that are counted in a day. */
 const maxCount = 1000
-const namedUsers = 3
+/** How many users of CPU or memory an overload or a chart names. */
+export const maxNamedUsers = 3
 
 const isLow = ({ usedBytes, totalBytes }: MachineMemory): boolean =>
   totalBytes - usedBytes < Math.min(lowShare * totalBytes, lowBytes)
@@ -59,7 +60,7 @@ export function largestUsers<T>(items: readonly T[], amountOf: (item: T) => numb
     .map((item) => ({ item, amount: amountOf(item) }))
     .filter(({ amount }) => amount > 0)
     .sort((left, right) => right.amount - left.amount)
-    .slice(0, namedUsers)
+    .slice(0, maxNamedUsers)
     .map(({ item }) => item)
 }
 
@@ -98,7 +99,10 @@ export class OverloadTracker {
     this.#tracked.set(kind, { ...tracked, latest })
   }
 
-  /** Returns the latest overload of each kind in the last day. A lasting one changes once a minute. */
+  /**
+   * Returns the latest overload of each kind in the last day, and remembers it as reported. A lasting
+   * overload is reported anew only once a minute, because each change is gossiped.
+   */
   list(nowMs: number): Overload[] {
     const isRecent = (endMs: number): boolean => nowMs - endMs < overloadRetentionMs
     return [...this.#tracked].flatMap(([kind, tracked]) => {
