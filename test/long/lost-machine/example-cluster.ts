@@ -34,7 +34,7 @@ export interface ExampleCluster {
 
 /** Starts the cluster with its edge. The disks lose unsynced data in a power cut. */
 export async function startExampleCluster(scope: AsyncDisposableStack): Promise<ExampleCluster> {
-  const buildSocket = await startBuildEngine(scope, ['postgres-ha', 'cloud-address'])
+  const buildSocket = await startBuildEngine(scope, ['postgres-ha', 'cloud-address'].map(sourceOf))
   const kinds = ['current', 'system', 'current'] as const
   const fixture = scope.use(await EngineFixture.ofEngines(kinds, { diskMib: 6144 }))
   fixture.lan.attachTest(testAddress)
@@ -49,10 +49,13 @@ export async function startExampleCluster(scope: AsyncDisposableStack): Promise<
 
 const sourceOf = (example: string): string => join(productRoot, 'docs/examples', example)
 
-/** Returns the socket of an engine that has built these examples. */
-async function startBuildEngine(scope: AsyncDisposableStack, examples: string[]): Promise<string> {
+/** Returns the socket of an engine that has built the Dockerfiles of these folders. */
+export async function startBuildEngine(
+  scope: AsyncDisposableStack,
+  folders: string[],
+): Promise<string> {
   const script = join(import.meta.dirname, 'build-engine.sh')
-  const child = spawn('env', inRunnerNetwork(script, ...examples.map(sourceOf)))
+  const child = spawn('env', inRunnerNetwork(script, ...folders))
   const log = text(child.stderr)
   scope.defer(async () => {
     child.stdin.end()

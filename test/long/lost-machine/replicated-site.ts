@@ -12,9 +12,10 @@ import {
   startExampleCluster,
   testAddress,
   type ExampleCluster,
+  type ExampleCopy,
 } from './example-cluster.ts'
 import { floatingIp, HetznerStandIn } from './hetzner-stand-in.ts'
-import { siteFile, startVisitor } from './site.ts'
+import { startVisitor, writeSite } from './site.ts'
 
 export interface ReplicatedSite extends ExampleCluster {
   readonly provider: HetznerStandIn
@@ -42,7 +43,7 @@ export async function startReplicatedSite(scope: AsyncDisposableStack): Promise<
   address.write('token.txt', `${floatingIp.token}\n`)
   await Promise.all([
     address.run(address.commands('A floating IP at Hetzner')),
-    deployShop(cluster, 'db'),
+    deployShop(postgres, 'db'),
   ])
 
   const ledger = scope.use(await startVisitor(() => floatingIp.address))
@@ -52,12 +53,15 @@ export async function startReplicatedSite(scope: AsyncDisposableStack): Promise<
 }
 
 /** Deploys the README's application, connected to the database of a stack. */
-export async function deployShop({ postgres }: ExampleCluster, stack: string): Promise<void> {
+export async function deployShop(
+  folder: Pick<ExampleCopy, 'write' | 'run'>,
+  stack: string,
+): Promise<void> {
   const readme = readSourceFile('docs/examples/postgres-ha/README.md')
   const application = /```yaml\n([^]*?)```/.exec(readme)?.[1] ?? ''
-  postgres.write('shop.yaml', application.replaceAll(/db(?=_primary|_clients)/g, stack))
-  postgres.write('site.yaml', siteFile)
-  await postgres.run('meshctl stack deploy -c shop.yaml -c site.yaml shop')
+  folder.write('shop.yaml', application.replaceAll(/db(?=_primary|_clients)/g, stack))
+  writeSite(folder)
+  await folder.run('meshctl stack deploy -c shop.yaml -c site.yaml shop')
 }
 
 /** Runs a command in the only task that a service has on a machine. */
@@ -75,6 +79,13 @@ export async function execOn(
   return await machine.engine.docker('exec', id, 'sh', '-ec', command)
 }
 
+/** Asserts that a response of Patroni's `GET /cluster` has a primary, and two standbys that stream. */
+export function assertReplicates(response: string): void {
+  const { members } = JSON.parse(response) as { members: PatroniMember[] }
+  const states = members.map(({ role, state }) => `${role} ${state}`).toSorted()
+  assert.deepEqual(states, ['leader running', 'replica streaming', 'sync_standby streaming'])
+}
+
 /**
  * Waits until the site could lose any machine again: each machine has a working member of both kinds,
  * and only the holder of the address runs its task. Returns the machine of the primary.
@@ -83,10 +94,7 @@ export function waitUntilWhole(site: ReplicatedSite): Promise<Machine> {
   const { fixture, provider } = site
   const [first] = fixture.machines
   const check = async (): Promise<Machine> => {
-    const listed = await execOn(site, first, 'db_pg', 'curl -fsSm5 localhost:8008/cluster')
-    const { members } = JSON.parse(listed) as { members: PatroniMember[] }
-    const states = members.map(({ role, state }) => `${role} ${state}`).toSorted()
-    assert.deepEqual(states, ['leader running', 'replica streaming', 'sync_standby streaming'])
+    assertReplicates(await execOn(site, first, 'db_pg', 'curl -fsSm5 localhost:8008/cluster'))
     for (const service of ['db_pg', 'db_etcd', 'db_primary', 'shop_web']) {
       assert.equal(await runningTasks(first.daemon, service), 3, service)
     }

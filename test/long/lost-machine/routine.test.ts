@@ -122,7 +122,7 @@ describe('routine work on a site on three machines', { skip: enginesUnavailable(
     await postgres.run('meshctl backup run db_pg-1 && meshctl backup verify db_pg-1')
 
     await postgres.run(postgres.commands('Restore a backup'))
-    await deployShop(site, 'db2')
+    await deployShop(site.postgres, 'db2')
     await postgres.run('meshctl service rm other && meshctl stack rm db')
     await ledger.assertComplete()
     await querySite(

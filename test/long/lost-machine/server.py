@@ -1,4 +1,4 @@
-"""A site that runs the statement in each POST, and responds with the rows after the commit."""
+"""A site that runs the statement in each POST, and responds with the rows after the commit. GET /visit adds a row."""
 import json
 import os
 import sqlite3
@@ -22,10 +22,14 @@ class Handler(BaseHTTPRequestHandler):
     database = None
 
     def do_GET(self):
+        if self.path == '/visit':
+            return self.execute('insert into visits default values')
         self.respond(200, [])
 
     def do_POST(self):
-        statement = self.rfile.read(int(self.headers['Content-Length'])).decode()
+        self.execute(self.rfile.read(int(self.headers['Content-Length'])).decode())
+
+    def execute(self, statement):
         try:
             self.database = self.database or connect()
             cursor = self.database.cursor()

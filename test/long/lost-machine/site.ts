@@ -1,18 +1,20 @@
 // The site of `server.py`, and its visitors, who reach it over HTTPS through the edge.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { Agent, request, type IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { connect } from 'node:tls'
 import { Ledger, queryServer, type SqlSession } from '#test/support/volumes/ledger.ts'
+import type { ExampleCopy } from './example-cluster.ts'
 
 export const siteHost = 'shop.a.test'
 const visitorTimeoutMs = 3000
 
 /** The site's stack file, without its database. The database's image has Python and both drivers. */
-export const siteFile: string = `
+const siteFile = `
 services:
   web:
     image: postgres-ha
@@ -22,8 +24,14 @@ services:
     deploy:
       labels: { mesh.route: '${siteHost}:8000' }
 configs:
-  server: { file: ${join(import.meta.dirname, 'server.py')} }
+  server: { file: server.py }
 `
+
+/** Writes `site.yaml` and the site's program into a user's folder. */
+export function writeSite(folder: Pick<ExampleCopy, 'write'>): void {
+  folder.write('site.yaml', siteFile)
+  folder.write('server.py', readFileSync(join(import.meta.dirname, 'server.py'), 'utf8'))
+}
 
 /** Returns the address for a visitor's next connection. */
 type FindSite = () => string | Promise<string>

@@ -18,7 +18,7 @@ import {
   testAddress,
   type ExampleCluster,
 } from './example-cluster.ts'
-import { querySite, siteFile, siteHost } from './site.ts'
+import { querySite, siteHost, writeSite } from './site.ts'
 
 const guide = readSourceFile('docs/lost-machine.md')
 const shownAlert = /```text\n([^]*?)\n```/.exec(guide)?.[1]?.split('\n') ?? []
@@ -79,7 +79,7 @@ describe('a site with SQLite and a DNS record', { skip: enginesUnavailable() }, 
     await ok(home, 'notify', 'add', webhook.url)
     await deployAddress(cluster)
 
-    postgres.write('site.yaml', siteFile)
+    writeSite(postgres)
     postgres.write('volume.yaml', volumeFile)
     await postgres.run(`docker build -t postgres-ha . && meshctl image push postgres-ha
       meshctl stack deploy -c site.yaml -c volume.yaml blog
