@@ -19,6 +19,7 @@ failing update of a global service rolls back | failed: updateMessage | rollback
 rolled back manually to a failing spec | rolled back: updateMessage | update paused due to failure or early termination of task X | rollback paused due to failure or early termination of task X | a paused rollback is not a paused update
 fixed after an update paused | fixed: previous | V=2 x3 | V=1 x3 | a rollback does not return to a spec whose update has failed
 rolled back manually from a pause | rolled back: previous | V=2 x3 | none | a rollback does not return to a spec whose update has failed
+scaled up after all attempts are used up | scaled: previous | V=1 x1 | none | a rollback does not return to a spec that has never worked
 another update while one runs | updated: previous | V=2 x3 | V=1 x3 | a rollback does not return to a spec that has not run for its monitor period
 
 start-first where every node is full | updated: live | pending (max replicas), running x3 | running x3 | start-first does not deadlock with max-replicas-per-node
@@ -51,6 +52,8 @@ a node label changes: never restarted | on none: versions | | V=1 | a task is re
 a node is lost and comes back: never restarted | lost: placed | 1 1 | 2 1 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | lost: live | running x2 | running x3 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | lost: versions | V=1 x2 | V=1 x3 | a task that did not end by itself is rescheduled
+a node is lost and comes back: never restarted | lost: ended | running/shutdown (started) | running/shutdown (its node was lost) | a replaced task says why
+a node is lost and comes back: six replicas | lost: ended | running/shutdown (started) x2 | running/shutdown (its node was lost) x2 | a replaced task says why
 a node is lost and comes back: never restarted | back: placed | 1 1 | 2 1 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | back: live | running x2 | running x3 | a task that did not end by itself is rescheduled
 a node is lost and comes back: never restarted | back: versions | V=1 x2 | V=1 x3 | a task that did not end by itself is rescheduled
