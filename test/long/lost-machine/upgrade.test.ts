@@ -30,7 +30,7 @@ import { siteHost, startVisitor } from './site.ts'
 /** The commands of the example's README. The hosts cannot build, so they get the image from a file. */
 const createSecrets = `echo CALLERS=stack/shop >.env
   for role in admin replication app; do echo "password-of-$role" | meshctl secret create db_\${role}_password -; done`
-const deployDatabase = 'meshctl stack deploy --detach=false -c compose.yaml db'
+const deployDatabase = 'meshctl stack deploy --resolve-image always db'
 
 const installScript = (version: string): string =>
   `apt install --yes ./meshd_${version}_${architecture}.deb </dev/null`
