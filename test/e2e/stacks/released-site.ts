@@ -22,6 +22,8 @@ interface SiteVisit {
   readonly durationMs: number
   /** The body of a response with status 200, or else what went wrong. */
   readonly answer: string
+  /** The end of the body of a response with another status. */
+  readonly errorPage?: string
 }
 
 /** The stack `released` behind the edge. */
@@ -96,13 +98,18 @@ export class ReleasedSite {
   async #visit(path = '/'): Promise<SiteVisit> {
     const { machines } = this.#fixture
     const atMs = performance.now()
-    const answer = await this.#fixture
+    const outcome = await this.#fixture
       .connect(machines[this.#requests++ % machines.length] ?? machines[0], httpsPort)
       .then(startTls)
       .then((socket) => getOver(socket, { host: releasedHost }, timeoutMs, path))
-      .then(({ status, body }) => (status === 200 ? body.trim() : `status ${status}`), String)
-    return { atMs, durationMs: performance.now() - atMs, answer }
+      .then(outcomeOf, (error: unknown) => ({ answer: String(error) }))
+    return { atMs, durationMs: performance.now() - atMs, ...outcome }
   }
+}
+
+function outcomeOf({ status, body }: { readonly status: number; readonly body: string }) {
+  if (status === 200) return { answer: body.trim() }
+  return { answer: `status ${status}`, errorPage: body.slice(-300) }
 }
 
 /** Completes the handshake. On a socket from another process, a request that is written earlier often fails. */

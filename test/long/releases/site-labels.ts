@@ -22,7 +22,10 @@ export async function assertRefused(
   { status, working }: { readonly status: number; readonly working: string },
 ): Promise<string> {
   const { code, err, output, answers, visits } = await site.release(file)
-  assert.deepEqual([code, answers], [7, [working]], output)
+  const failures = visits.filter(({ answer }) => answer !== working)
+  // The body and the duration tell a broken release's error from that of an overloaded old version.
+  const firstFailures = `${failures.length} failed: ${JSON.stringify(failures.slice(0, 3))}`
+  assert.deepEqual([code, answers], [7, [working]], `${output}\n${firstFailures}`)
   assert.match(err, /refused for 60 s .*mesh\.update\.deadline/)
   assert.match(err, new RegExp(`got status ${status}, but 200 from the old version`))
 

@@ -17,6 +17,8 @@ ${apacheModules.map((name) => `LoadModule ${name}_module ${modules}/mod_${name}.
 LoadModule php_module ${php}
 ServerName ${releasedHost}
 Listen 0.0.0.0:8080
+# Apache's default of 256 exceeds MariaDB's 151 connections, so WordPress would answer 500 after a stall.
+MaxRequestWorkers 32
 User nobody
 Group nogroup
 PidFile /tmp/apache.pid
