@@ -14,13 +14,8 @@ import { assert } from '../base/assert.ts'
 import { isId, type NodeId, type NodeRole } from '../base/ids.ts'
 import { readCertificateParts } from './certificate-parts.ts'
 import * as der from './der.ts'
-import {
-  generateKeys,
-  newKeyTypes,
-  signatureAlgorithmOf,
-  signDer,
-  type GeneratedKeyType,
-} from './key-types.ts'
+import { generateKeys, newKeyTypes, type GeneratedKeyType } from './key-types.ts'
+import { signatureAlgorithmOf, signDer } from './sign-der.ts'
 import { certificatePem } from './pem.ts'
 
 const dayMs = 24 * 3600 * 1000

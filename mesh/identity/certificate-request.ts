@@ -11,10 +11,10 @@ import {
   isSignedBy,
   keyTypeName,
   keyTypeOf,
-  signatureAlgorithmOf,
   signWith,
   type KeyType,
 } from './key-types.ts'
+import { signatureAlgorithmOf } from './sign-der.ts'
 import { privatePeerKey, publicPeerKey, type NodeKeys } from './keys.ts'
 
 /** Creates a CSR that is signed with both of the node's keys. */

@@ -3,7 +3,6 @@
 // libp2p, as `keys.ts` does.
 import { generateKeyPairSync, sign, verify, X509Certificate, type KeyObject } from 'node:crypto'
 import { assert } from '../base/assert.ts'
-import * as der from './der.ts'
 
 /** A type of key with which meshd can sign. */
 export type KeyType = 'P-256' | 'P-384' | 'P-521' | 'RSA' | 'ML-DSA-65'
@@ -128,11 +127,8 @@ function schemeOf(key: KeyObject): SignatureScheme {
   return signatureSchemes[type]
 }
 
-/** Returns the AlgorithmIdentifier of what `signWith` makes with this key (RFC 5280 §4.1.1.2). */
-export function signatureAlgorithmOf(key: KeyObject): der.Der {
-  const parameters = keyTypeOf(key) === 'RSA' ? [der.nullValue()] : []
-  return der.sequence(der.oid(schemeOf(key).oid), ...parameters)
-}
+/** Returns the OID that names a signature of this key in a certificate. */
+export const signatureOidOf = (key: KeyObject): string => schemeOf(key).oid
 
 /** Returns the `alg` of a JWS that an ACME account's key signs (RFC 7518 §3.4). */
 export const jwsAlgorithmOf = (key: KeyObject): 'ES256' | 'ES384' =>
@@ -148,9 +144,3 @@ export const isSignedBy = (
   data: Uint8Array,
   signature: Uint8Array,
 ): boolean => verify(schemeOf(publicKey).hash, data, publicKey, signature)
-
-/** Signs the body of a certificate or of a PKCS#10 request, and returns the whole as DER. */
-export function signDer(privateKey: KeyObject, body: der.Der): Uint8Array {
-  const signature = der.bits(signWith(privateKey, der.toBytes(body)))
-  return der.toBytes(der.sequence(body, signatureAlgorithmOf(privateKey), signature))
-}

@@ -7,7 +7,7 @@ import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import * as der from '#mesh/identity/der.ts'
-import { signatureAlgorithmOf, signDer } from '#mesh/identity/key-types.ts'
+import { signatureAlgorithmOf, signDer } from '#mesh/identity/sign-der.ts'
 import { certificatePem } from '#mesh/identity/pem.ts'
 import { dayMs, selfSigned } from './key-pairs.ts'
 

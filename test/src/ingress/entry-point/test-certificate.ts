@@ -1,11 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import * as der from '#mesh/identity/der.ts'
-import {
-  generateKeys,
-  newKeyTypes,
-  signatureAlgorithmOf,
-  signWith,
-} from '#mesh/identity/key-types.ts'
+import { generateKeys, newKeyTypes, signWith } from '#mesh/identity/key-types.ts'
+import { signatureAlgorithmOf } from '#mesh/identity/sign-der.ts'
 import { certificatePem } from '#mesh/identity/pem.ts'
 import type { EdgeCertificate, EdgeCredentials } from '#model/edge/credentials.ts'
 
