@@ -27,7 +27,7 @@ import { startBuildEngine } from './example-cluster.ts'
 import { assertReplicates, deployShop } from './replicated-site.ts'
 import { siteHost, startVisitor } from './site.ts'
 
-/** The commands of the example's README. The hosts cannot build, so they get the image from a file. */
+/** Follows the example's README. The hosts cannot build, so they get the image from a file. */
 const createSecrets = `echo CALLERS=stack/shop >.env
   for role in admin replication app; do echo "password-of-$role" | meshctl secret create db_\${role}_password -; done`
 const deployDatabase = 'meshctl stack deploy --resolve-image always db'
@@ -35,167 +35,163 @@ const deployDatabase = 'meshctl stack deploy --resolve-image always db'
 const installScript = (version: string): string =>
   `apt install --yes ./meshd_${version}_${architecture}.deb </dev/null`
 
-describe(
-  'the PostgreSQL example on the previous release',
-  { skip: hostsUnavailable() ?? false },
-  () => {
-    const scope = new AsyncDisposableStack()
-    let lan: DebianLan
-    let ledger: Ledger
+const exampleOf = (checkout: string): string => join(checkout, 'docs/examples/postgres-ha')
 
-    const first = (): DebianHost => lan.hosts[0] as DebianHost
+/** Installs this tree's package, and waits for what docs/operations.md asks before the next node. */
+async function upgrade(host: DebianHost): Promise<void> {
+  await host.run(installScript(productVersion))
+  await host.poll(`
+  [ "$(meshctl node inspect -f '{{.Description.MeshVersion}}' ${host.name})" = ${productVersion} ]
+  nodes=$(meshctl node ls)
+  [ "$(grep -cE ' Ready .*(Reachable|Leader)' <<<"$nodes")" = 3 ]
+  [[ $nodes != *'handover not finished'* ]]
+  journalctl --unit meshd --grep 'new ingress has taken over'`)
+}
 
-    /** Lists the running containers with their start times, so that a restart counts as a change too. */
-    const runningTasks = (): Promise<string[]> =>
-      runOnAll(
-        lan,
-        "docker ps --quiet | xargs docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort",
-      )
+const skip = hostsUnavailable() ?? false
 
-    const exampleOf = (checkout: string): string => join(checkout, 'docs/examples/postgres-ha')
+describe('the PostgreSQL example on the previous release', { skip }, () => {
+  const scope = new AsyncDisposableStack()
+  let lan: DebianLan
+  let ledger: Ledger
 
-    /** Builds the example of both releases, and saves the images as `VERSION.tar`. */
-    async function saveImages(): Promise<void> {
-      const folders = {
-        [previousVersion]: exampleOf(previousCheckout),
-        [productVersion]: exampleOf(productRoot),
+  const first = (): DebianHost => lan.hosts[0] as DebianHost
+
+  /** Lists the running containers with their start times, so that a restart counts as a change too. */
+  const runningTasks = (): Promise<string[]> =>
+    runOnAll(
+      lan,
+      "docker ps --quiet | xargs docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort",
+    )
+
+  /** Builds the example of both releases, and saves the images as `VERSION.tar`. */
+  async function saveImages(): Promise<void> {
+    const folders = {
+      [previousVersion]: exampleOf(previousCheckout),
+      [productVersion]: exampleOf(productRoot),
+    }
+    await using engine = new AsyncDisposableStack()
+    const socket = await startBuildEngine(engine, Object.values(folders))
+
+    const env = { DOCKER_HOST: `unix://${socket}`, DOCKER_BUILDKIT: '0' }
+    for (const [version, folder] of Object.entries(folders)) {
+      const script = `docker build -t postgres-ha ${folder}; docker save -o ${lan.share}/${version}.tar postgres-ha`
+      await outputOf(runProgram('sh', ['-ec', script], { env, timeoutMs: 900_000 }), script)
+    }
+  }
+
+  /** Gives the first host a release's files of the example, and pushes their image. */
+  async function useExampleOf(checkout: string, version: string): Promise<void> {
+    cpSync(exampleOf(checkout), lan.share, { recursive: true })
+    await first().run(`docker load -i ${version}.tar; meshctl image push postgres-ha`)
+  }
+
+  const waitUntilReplicating = (): Promise<void> =>
+    eventually(
+      async () => {
+        assertReplicates(await first().run('meshctl exec db_pg curl -fsSm5 localhost:8008/cluster'))
+      },
+      180_000,
+      2000,
+    )
+
+  /**
+   * Runs `action` while visitors send requests through every node, each of which the site writes to the
+   * database. No request may fail, no confirmed write may be lost, and no task may restart.
+   */
+  async function underLoad(action: () => Promise<unknown>): Promise<void> {
+    const tasks = await runningTasks()
+    const load = {
+      urls: lan.hosts.map(({ address }) => `https://${address}/visit`),
+      headers: { host: siteHost },
+      periodMs: 100,
+      keepAliveClients: lan.hosts.length,
+    }
+
+    const failed = await failuresDuring(load, action)
+    if (failed.length > 0) {
+      const log = 'journalctl --unit meshd --output short-precise --lines 200'
+      console.log((await runOnAll(lan, log)).join('\n'))
+    }
+    assert.deepEqual(failed, [])
+
+    await assertNoWriteIsLost()
+    assert.deepEqual(await runningTasks(), tasks)
+  }
+
+  async function assertNoWriteIsLost(): Promise<void> {
+    await ledger.waitForWrites()
+    await ledger.assertComplete()
+    console.log(`0 of ${ledger.count} confirmed writes are lost`)
+  }
+
+  async function keyTypeOfCa(): Promise<string | undefined> {
+    const pem = await first().run('meshctl swarm ca')
+    return new X509Certificate(pem).publicKey.asymmetricKeyType
+  }
+
+  before(async () => {
+    lan = scope.use(new DebianLan())
+    await lan.boot(['bookworm', 'trixie', 'trixie'])
+    await buildPackages(lan.share, '--no-compress')
+    await buildPreviousPackage(lan.share)
+    await saveImages()
+    await runOnAll(lan, installScript(previousVersion))
+    await formCluster(lan)
+  })
+  after(() => scope.disposeAsync())
+
+  test('runs on three machines, with a site that writes', async () => {
+    const versions = await runOnAll(lan, 'meshctl version --format {{.Server.Version}}')
+    assert.deepEqual(versions, Array(3).fill(previousVersion))
+
+    await useExampleOf(previousCheckout, previousVersion)
+    await first().run(`meshctl edge enable\n${createSecrets}\n${deployDatabase}`)
+    await waitUntilReplicating()
+
+    const folder = {
+      write: (file: string, content: string) => writeFileSync(join(lan.share, file), content),
+      run: (script: string) => first().run(script),
+    }
+    await deployShop(folder, 'db')
+    await first().run(
+      "meshctl exec db_pg on-primary psql -c 'set role app; create table visits ()'",
+    )
+
+    let turn = 0
+    const nextAddress = (): string => (lan.hosts[turn++ % 3] as DebianHost).address
+    ledger = scope.use(await startVisitor(nextAddress))
+    await assertNoWriteIsLost()
+  })
+
+  for (const number of [1, 2, 3]) {
+    test(`fails no request and loses no write in the upgrade of machine ${number}`, () =>
+      underLoad(() => upgrade(lan.hosts[number - 1] as DebianHost)))
+  }
+
+  test('fails no request and loses no write in the rotation to an ML-DSA CA', async () => {
+    assert.equal(await keyTypeOfCa(), 'ec')
+
+    await underLoad(async () => {
+      await first().run('meshctl swarm ca --rotate --quiet')
+      // A node that restarts has to connect with its new certificate.
+      for (const host of lan.hosts) {
+        await host.run('systemctl restart meshd')
+        await host.poll(`[ "$(meshctl node ls | grep -cE ' Ready .*(Reachable|Leader)')" = 3 ]`)
       }
-      await using engine = new AsyncDisposableStack()
-      const socket = await startBuildEngine(engine, Object.values(folders))
-
-      const env = { DOCKER_HOST: `unix://${socket}`, DOCKER_BUILDKIT: '0' }
-      for (const [version, folder] of Object.entries(folders)) {
-        const script = `docker build -t postgres-ha ${folder}; docker save -o ${lan.share}/${version}.tar postgres-ha`
-        await outputOf(runProgram('sh', ['-ec', script], { env, timeoutMs: 900_000 }), script)
-      }
-    }
-
-    /** Gives the first host a release's files of the example, and pushes their image. */
-    async function useExampleOf(checkout: string, version: string): Promise<void> {
-      cpSync(exampleOf(checkout), lan.share, { recursive: true })
-      await first().run(`docker load -i ${version}.tar; meshctl image push postgres-ha`)
-    }
-
-    const waitUntilReplicating = (): Promise<void> =>
-      eventually(
-        async () => {
-          assertReplicates(
-            await first().run('meshctl exec db_pg curl -fsSm5 localhost:8008/cluster'),
-          )
-        },
-        180_000,
-        2000,
-      )
-
-    /**
-     * Runs `action` while visitors send requests through every node, each of which the site writes to the
-     * database. No request may fail, no confirmed write may be lost, and no task may restart.
-     */
-    async function underLoad(action: () => Promise<unknown>): Promise<void> {
-      const tasks = await runningTasks()
-      const load = {
-        urls: lan.hosts.map(({ address }) => `https://${address}/visit`),
-        headers: { host: siteHost },
-        periodMs: 100,
-        keepAliveClients: lan.hosts.length,
-      }
-
-      const failed = await failuresDuring(load, action)
-      if (failed.length > 0) {
-        const log = 'journalctl --unit meshd --output short-precise --lines 200'
-        console.log((await runOnAll(lan, log)).join('\n'))
-      }
-      assert.deepEqual(failed, [])
-
-      await assertNoWriteIsLost()
-      assert.deepEqual(await runningTasks(), tasks)
-    }
-
-    async function assertNoWriteIsLost(): Promise<void> {
-      await ledger.waitForWrites()
-      await ledger.assertComplete()
-      console.log(`0 of ${ledger.count} confirmed writes are lost`)
-    }
-
-    /** Installs this tree's package, and waits for what docs/operations.md asks before the next node. */
-    async function upgrade(host: DebianHost): Promise<void> {
-      await host.run(installScript(productVersion))
-      await host.poll(`
-      [ "$(meshctl node inspect -f '{{.Description.MeshVersion}}' ${host.name})" = ${productVersion} ]
-      nodes=$(meshctl node ls)
-      [ "$(grep -cE ' Ready .*(Reachable|Leader)' <<<"$nodes")" = 3 ]
-      [[ $nodes != *'handover not finished'* ]]
-      journalctl --unit meshd --grep 'new ingress has taken over'`)
-    }
-
-    async function keyTypeOfCa(): Promise<string | undefined> {
-      const pem = await first().run('meshctl swarm ca')
-      return new X509Certificate(pem).publicKey.asymmetricKeyType
-    }
-
-    before(async () => {
-      lan = scope.use(new DebianLan())
-      await lan.boot(['bookworm', 'trixie', 'trixie'])
-      await buildPackages(lan.share, '--no-compress')
-      await buildPreviousPackage(lan.share)
-      await saveImages()
-      await runOnAll(lan, installScript(previousVersion))
-      await formCluster(lan)
     })
-    after(() => scope.disposeAsync())
+    assert.equal(await keyTypeOfCa(), 'ml-dsa-65')
+  })
 
-    test('runs on three machines, with a site that writes', async () => {
-      const versions = await runOnAll(lan, 'meshctl version --format {{.Server.Version}}')
-      assert.deepEqual(versions, Array(3).fill(previousVersion))
+  // The primary restarts in this update, so writes pause, as the example's README says.
+  test("loses no write in the update to this release's example", async () => {
+    await useExampleOf(productRoot, productVersion)
+    await first().run(deployDatabase)
+    await waitUntilReplicating()
+    await first().run('meshctl service run db_replication')
 
-      await useExampleOf(previousCheckout, previousVersion)
-      await first().run(`meshctl edge enable\n${createSecrets}\n${deployDatabase}`)
-      await waitUntilReplicating()
-
-      const folder = {
-        write: (file: string, content: string) => writeFileSync(join(lan.share, file), content),
-        run: (script: string) => first().run(script),
-      }
-      await deployShop(folder, 'db')
-      await first().run(
-        "meshctl exec db_pg on-primary psql -c 'set role app; create table visits ()'",
-      )
-
-      let turn = 0
-      const nextAddress = (): string => (lan.hosts[turn++ % 3] as DebianHost).address
-      ledger = scope.use(await startVisitor(nextAddress))
-      await assertNoWriteIsLost()
-    })
-
-    for (const number of [1, 2, 3]) {
-      test(`fails no request and loses no write in the upgrade of machine ${number}`, () =>
-        underLoad(() => upgrade(lan.hosts[number - 1] as DebianHost)))
-    }
-
-    test('fails no request and loses no write in the rotation to an ML-DSA CA', async () => {
-      assert.equal(await keyTypeOfCa(), 'ec')
-
-      await underLoad(async () => {
-        await first().run('meshctl swarm ca --rotate --quiet')
-        // A node that restarts has to connect with its new certificate.
-        for (const host of lan.hosts) {
-          await host.run('systemctl restart meshd')
-          await host.poll(`[ "$(meshctl node ls | grep -cE ' Ready .*(Reachable|Leader)')" = 3 ]`)
-        }
-      })
-      assert.equal(await keyTypeOfCa(), 'ml-dsa-65')
-    })
-
-    // The primary restarts in this update, so writes pause, as the example's README says.
-    test("loses no write in the update to this release's example", async () => {
-      await useExampleOf(productRoot, productVersion)
-      await first().run(deployDatabase)
-      await waitUntilReplicating()
-      await first().run('meshctl service run db_replication')
-
-      await assertNoWriteIsLost()
-      const errors = (await findingsOn(first())).filter(({ Severity }) => Severity === 'error')
-      assert.deepEqual(errors, [])
-    })
-  },
-)
+    await assertNoWriteIsLost()
+    const errors = (await findingsOn(first())).filter(({ Severity }) => Severity === 'error')
+    assert.deepEqual(errors, [])
+  })
+})
