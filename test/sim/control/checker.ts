@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
 import type { Catalog } from '#mesh/catalog/catalog.ts'
@@ -49,6 +50,8 @@ export class ControlChecker {
   readonly #tasks = new Map<string, TaskView>()
   /** Tasks of lost nodes. The leader cannot know whether they still run. */
   readonly #abandoned = new Set<string>()
+  /** Tasks that have shared their slot with a lost task. */
+  readonly #successorsOfLost = new Set<string>()
   readonly #stopRequestedAtMs = new Map<string, number>()
   readonly volumes = new VolumeChecker((rule, detail) => this.#report(rule, detail))
   readonly backups = new BackupChecker((rule, detail) => this.#report(rule, detail))
@@ -171,12 +174,34 @@ export class ControlChecker {
     const tasks = tasksOf(catalog).filter((task) => task.serviceId === service.id)
     const runnable = withoutReplaced(tasks.filter(holdsSlot))
     const desired = desiredTasksOf(service, catalog, this.#world.machines.length)
-    const max = desired + surgeOf(service, desired)
+    const max = desired + surgeOf(service, desired) + this.#countEarlyUpdates(tasks)
     if (runnable.length > max) {
       const all = runnable.map(describeTask).join('; ')
       this.#report('desired and surge', `${runnable.length} of ${max} in ${service.name}: ${all}`)
     }
     if (isStopFirst(service)) this.#checkSlots(tasks, leader)
+  }
+
+  /**
+   * Counts the slots whose lost task has returned beside a successor of another version. That successor
+   * did not wait for the update's parallelism, and it stays, because the update needs it anyway.
+   */
+  #countEarlyUpdates(tasks: readonly TaskView[]): number {
+    const runnable = tasks.filter((task) => task.isRunnable)
+    const isLost = (task: TaskView): boolean => task.body.IsLost === true
+    const othersInSlotOf = (task: TaskView): TaskView[] =>
+      runnable.filter((other) => other !== task && sharesSlot(task, other))
+
+    for (const successor of runnable.filter(isLost).flatMap(othersInSlotOf)) {
+      this.#successorsOfLost.add(successor.id)
+    }
+
+    const isBesideOldVersion = (task: TaskView): boolean =>
+      othersInSlotOf(task).some(
+        (other) => !isLost(other) && !isDeepStrictEqual(other.body.Spec, task.body.Spec),
+      )
+    return runnable.filter(({ id }) => this.#successorsOfLost.has(id)).filter(isBesideOldVersion)
+      .length
   }
 
   #checkSlots(tasks: readonly TaskView[], leader: NodeId): void {
