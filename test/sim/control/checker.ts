@@ -188,7 +188,6 @@ export class ControlChecker {
    */
   #countEarlyUpdates(tasks: readonly TaskView[]): number {
     const runnable = tasks.filter((task) => task.isRunnable)
-    const isLost = (task: TaskView): boolean => task.body.IsLost === true
     const othersInSlotOf = (task: TaskView): TaskView[] =>
       runnable.filter((other) => other !== task && sharesSlot(task, other))
 
@@ -362,6 +361,8 @@ function surgeOf(service: ServiceView, desired: number): number {
   const parallelism = service.body.Spec.UpdateConfig?.Parallelism ?? 1
   return parallelism === 0 ? desired : parallelism
 }
+
+const isLost = (task: TaskView): boolean => task.body.IsLost === true
 
 /** Formats a task for a violation message. */
 export const describeTask = (task: TaskView): string =>
