@@ -1,8 +1,8 @@
-import { isDeepStrictEqual } from 'node:util'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
 import type { Catalog } from '#mesh/catalog/catalog.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import { nodesOf } from '#model/node.ts'
 import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import { compareTaskStates, taskById, tasksOf, type TaskView } from '#model/task.ts'
@@ -191,13 +191,13 @@ export class ControlChecker {
     const othersInSlotOf = (task: TaskView): TaskView[] =>
       runnable.filter((other) => other !== task && sharesSlot(task, other))
 
-    for (const successor of runnable.filter(isLost).flatMap(othersInSlotOf)) {
+    for (const successor of runnable.filter(isMarkedLost).flatMap(othersInSlotOf)) {
       this.#successorsOfLost.add(successor.id)
     }
 
     const isBesideOldVersion = (task: TaskView): boolean =>
       othersInSlotOf(task).some(
-        (other) => !isLost(other) && !isDeepStrictEqual(other.body.Spec, task.body.Spec),
+        (other) => !isMarkedLost(other) && !jsonEqual(other.body.Spec, task.body.Spec),
       )
     return runnable.filter(({ id }) => this.#successorsOfLost.has(id)).filter(isBesideOldVersion)
       .length
@@ -289,7 +289,7 @@ export class ControlChecker {
     this.#tasks.set(task.id, task)
     this.volumes.onTask(task)
     const isDeleted = after === undefined && !task.hasEnded && task.node !== null
-    const isLost = task.body.IsLost === true || task.stopCause === 'node-lost'
+    const isLost = isMarkedLost(task) || task.stopCause === 'node-lost'
     if (isLost || task.state === 'orphaned' || isDeleted) this.#abandoned.add(task.id)
     else if (this.#abandoned.delete(task.id)) {
       // It is kept, and a successor that was meant to replace it may start before it is stopped.
@@ -362,7 +362,7 @@ function surgeOf(service: ServiceView, desired: number): number {
   return parallelism === 0 ? desired : parallelism
 }
 
-const isLost = (task: TaskView): boolean => task.body.IsLost === true
+const isMarkedLost = (task: TaskView): boolean => task.body.IsLost === true
 
 /** Formats a task for a violation message. */
 export const describeTask = (task: TaskView): string =>
