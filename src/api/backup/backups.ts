@@ -146,10 +146,8 @@ export async function requestRun(
     // A volume that cannot be read must not prevent the others, so its report only says why.
     const isState = ({ volume, target }: BackupSubject): boolean =>
       action === 'backup' && volume === null && chosen.some((it) => it.target === target)
-    const affected = all
-      .filter(({ subject }) => chosen.includes(subject) || isState(subject))
-      .map((it) => ({ ...it, Obstacle: obstacleOf(it.subject, catalog) }))
-    const ready = affected.filter(({ Obstacle }) => Obstacle === null)
+    const affected = all.filter(({ subject }) => chosen.includes(subject) || isState(subject))
+    const ready = affected.filter(({ report }) => report.Obstacle === undefined)
     const changes = ready.flatMap(({ subject }) =>
       putRepository(
         subject,
@@ -157,7 +155,7 @@ export async function requestRun(
       ),
     )
     if (changes.length > 0) await context.write(changes)
-    return affected.map(({ report, Obstacle }) => ({ ...report, ...(Obstacle && { Obstacle }) }))
+    return affected.map(({ report }) => report)
   })
   sendJson(request, 202, reports)
 }

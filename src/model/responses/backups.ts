@@ -74,7 +74,7 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' |
   readonly Status: BackupStatus
   /** What is wrong. Present exactly if the status is an error. */
   readonly Problem?: string
-  /** Why the run was not requested. Only in the response to a request for runs. */
+  /** Why no run can start or go on now, such as a home that is down. */
   readonly Obstacle?: Problem
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }
 }

@@ -1,5 +1,5 @@
 // `meshctl backup ls`, `run` and `verify`.
-import { formatCause } from '#mesh/base/mesh-error.ts'
+import { formatCause, type Problem } from '#mesh/base/mesh-error.ts'
 import { folderOf, isShrunken, lastVerifiedOf, unrestorableOf } from '#model/backup/repository.ts'
 import { cleanupErrorOf } from '#model/backup/repository.ts'
 import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
@@ -142,11 +142,13 @@ export async function requestAndWait(
   await forEachItem(requested, session, async (before) => {
     const subject = before.Volume?.Name ?? "the cluster's state"
     const run = action === 'backup' ? `backup of ${subject} to` : `trial restore of ${subject} from`
-    if (before.Obstacle !== undefined) {
-      const { what: why, hint = 'see `meshctl volume ls`' } = before.Obstacle
-      const what = `the ${run} ${before.Target} cannot start`
-      throw new CommandError(exitCodes.error, { what, why, hint })
-    }
+    const cannotStart = ({ what: why, hint = 'see `meshctl volume ls`' }: Problem): CommandError =>
+      new CommandError(exitCodes.error, {
+        what: `the ${run} ${before.Target} cannot start`,
+        why,
+        hint,
+      })
+    if (before.Obstacle) throw cannotStart(before.Obstacle)
     if (detach) return
 
     const [report, outcome] = await waitForRun(session, before, action)
@@ -156,11 +158,16 @@ export async function requestAndWait(
       return printSuccess(session, report, subject, action)
     }
 
-    const cancelled =
-      'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
     const last = report.Interruptions?.[action]
     const wasInterrupted = outcome === undefined && last?.Count === 0
     const cut = wasInterrupted ? last.Error : undefined
+
+    // The leader drops a request when an obstacle appears, such as a home that has just lost power.
+    const wasDropped = outcome === undefined && !wasInterrupted
+    if (wasDropped && report.Obstacle) throw cannotStart(report.Obstacle)
+
+    const cancelled =
+      'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
     const error = shrinkage ?? outcome?.Error ?? cut ?? report.Problem ?? cancelled
     const what = `the ${run} ${report.Target} ${cut === undefined ? 'failed' : 'was interrupted'}`
     throw new CommandError(exitCodes.error, {
@@ -193,7 +200,10 @@ function printSuccess(
   if (warning !== undefined) io.err(`warning: ${formatCause(readRunError(warning, report))}\n`)
 }
 
-/** Waits for the end of a run that began after the request. There is no outcome if it was cancelled. */
+/**
+ * Waits for the end of a run that began after the request. There is no outcome if it was cancelled.
+ * An interrupted run can wait for minutes for a node that is down, so the wait names that obstacle.
+ */
 export async function waitForRun(
   { client, io }: Session,
   before: BackupReport,
@@ -201,6 +211,7 @@ export async function waitForRun(
 ): Promise<readonly [BackupReport, BackupOutcome | undefined]> {
   const earlierRuns = [before.Outcomes[action]?.RunID, before.Running?.ID]
   let failedAtMs: number | null = null
+  let namedObstacle: string | undefined
   for (; ; await io.sleep(failedAtMs === null ? pollIntervalMs : 2000)) {
     let report: BackupReport | undefined
     try {
@@ -219,5 +230,11 @@ export async function waitForRun(
     const isPending =
       report.Running?.Action === action || report.Requested?.some((it) => it === action)
     if (!isPending) return [report, undefined]
+
+    const obstacle = report.Obstacle?.what
+    if (obstacle !== undefined && obstacle !== namedObstacle) {
+      io.err(`waiting for ${subjectOf(report)} on ${report.Target}: ${obstacle}\n`)
+      namedObstacle = obstacle
+    }
   }
 }

@@ -109,12 +109,14 @@ export function reportOf(
   const { volume, users, settings } = subject
   const home = nodeById(catalog, volume?.home ?? '')
   const isDump = settings.dump !== null && (users.length === 0 || users.some(isDumped))
+  const obstacle = obstacleOf(subject, catalog)
   return {
     ...publicFields(subject.body),
     ...(home && { Node: home.name }),
     Services: users.map(({ service }) => service.name),
     ...(volume && { Method: isDump ? 'dump' : settings.method }),
     ...statusOf(subject, catalog, nowMs),
+    ...(obstacle && { Obstacle: obstacle }),
   }
 }
 

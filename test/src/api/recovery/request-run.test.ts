@@ -1,7 +1,11 @@
 // `backup run`, with the test in the place of the leader and the nodes.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
+import {
+  repositoriesOf,
+  updateRepository,
+  type BackupRepository,
+} from '#model/backup/repository.ts'
 import { newObject, putChange } from '#model/catalog-object.ts'
 import { nodeById } from '#model/node.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -9,8 +13,8 @@ import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { startCluster } from './backed-up-cluster.ts'
 
-/** Starts the stack `db`, whose volume `pg1` is on n1, and `pg2` on n2, which is down. */
-async function startWithLostMember() {
+/** Starts the stack `db`, whose volume `pg1` is on n1, and `pg2` on n2. */
+async function startWithMembers() {
   const cluster = await startCluster()
   const { mesh, socketPath } = cluster.api
   cluster.addTarget('offsite')
@@ -24,27 +28,36 @@ async function startWithLostMember() {
   for (const name of ['pg1', 'pg2']) cluster.addVolume(name, 'db_pg')
   const [first = assert.fail()] = volumesOf(mesh.view().catalog)
   mesh.apply([updateVolume(first, { ...first.body, Home: cluster.node(0) })])
-  mesh.setMember(cluster.node(1), 'dead')
-  const {
-    id,
-    version,
-    body: node,
-  } = nodeById(mesh.view().catalog, cluster.node(1)) ?? assert.fail()
-  const down = { ...node, Status: { ...node.Status, State: 'down' } } as const
-  mesh.apply([putChange(newObject('node', id, down), version)])
 
-  function completeRequests(): void {
+  function loseMember(): void {
+    mesh.setMember(cluster.node(1), 'dead')
+    const {
+      id,
+      version,
+      body: node,
+    } = nodeById(mesh.view().catalog, cluster.node(1)) ?? assert.fail()
+    const down = { ...node, Status: { ...node.Status, State: 'down' } } as const
+    mesh.apply([putChange(newObject('node', id, down), version)])
+  }
+
+  function completeRequests(isChosen: (body: BackupRepository) => boolean = () => true): void {
     const { catalog } = mesh.view()
     for (const { Requested, ...body } of repositoriesOf(catalog)) {
-      if (Requested === undefined) continue
+      if (Requested === undefined || !isChosen(body)) continue
       const backup = { RunID: 'run', Result: 'succeeded', EndedAtMs: 1, Failures: 0 } as const
       const Backups = [{ ID: 'aaaaaaaa', AtMs: 1 }]
       mesh.apply([updateRepository(catalog, { ...body, Outcomes: { backup }, Backups })])
     }
   }
   const run = (...args: string[]) =>
-    meshctl(socketPath, ['backup', 'run', ...args], { onSleep: completeRequests })
-  return { ...cluster, run }
+    meshctl(socketPath, ['backup', 'run', ...args], { onSleep: () => completeRequests() })
+  return { ...cluster, run, loseMember, completeRequests }
+}
+
+async function startWithLostMember() {
+  const cluster = await startWithMembers()
+  cluster.loseMember()
+  return cluster
 }
 
 const lostMember = /^error: the backup of pg2 to offsite cannot start\nwhy: its home n2 is down\n/
@@ -64,4 +77,24 @@ test('a detached run fails too, and a run with nothing to save is refused', asyn
   const detached = await cluster.run('--detach', 'db')
   assert.match(detached.err, lostMember)
   assert.deepEqual([detached.code, (await cluster.run('pg2')).code], [1, 4])
+})
+
+test('a home that is lost after the request is named during the wait, and in the error', async () => {
+  await using cluster = await startWithMembers()
+  const { mesh, socketPath } = cluster.api
+  const dropRequests = (): void => {
+    const { catalog } = mesh.view()
+    for (const { Requested: _, ...body } of repositoriesOf(catalog)) {
+      mesh.apply([updateRepository(catalog, body)])
+    }
+  }
+  const completeStateBackup = (): void => cluster.completeRequests(({ Volume }) => !Volume)
+  const steps = [completeStateBackup, cluster.loseMember, () => {}, dropRequests]
+
+  const onSleep = (): void => steps.shift()?.()
+  const { code, err } = await meshctl(socketPath, ['backup', 'run', 'pg2'], { onSleep })
+  const [waiting, ...error] = err.split('\n')
+  assert.equal(waiting, 'waiting for pg2 on offsite: its home n2 is down')
+  assert.match(error.join('\n'), lostMember)
+  assert.equal(code, 1)
 })
