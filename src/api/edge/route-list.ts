@@ -174,6 +174,11 @@ export function examineRoutes(
     failingServers: [...failures].map(([server, reason]) => `${server} (${reason})`),
     listings: [...aliasProblemsOf(view), ...listingProblemsOf(view)],
     unserved: outages.flatMap(({ linked, outage }) => unservedRoutesOf(linked, outage)),
+    atFormerPort: outages.flatMap(({ linked, outage }) => {
+      if (outage.kind !== 'no-listener' || outage.formerPort === null) return []
+      const [{ serviceName: service, port }] = outage.members
+      return { route: declaredNameOf(linked), service, port, formerPort: outage.formerPort }
+    }),
   }
 }
 

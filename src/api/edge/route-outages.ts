@@ -10,11 +10,9 @@ import { runningAtMs, tasksOfService } from '#model/task.ts'
 import {
   isSiteInUse,
   routeOutagesOf,
-  targetsOf,
   type ClosedMembers,
   type RouteOutage,
 } from '#node/routing/route-outages.ts'
-import { routedPortOf, targetState } from '#node/routing/serving-tasks.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { sendList } from '../server/streaming.ts'
@@ -119,21 +117,14 @@ function describeOutage(
     case 'login-closed':
       return noListener(outage.members, 'its login cannot answer: ')
     case 'no-listener':
-      return { ...noListener(outage.members), ...formerPortOf(view, outage.members) }
+      return {
+        ...noListener(outage.members),
+        ...(outage.formerPort !== null && { FormerPort: outage.formerPort }),
+      }
     case 'no-endpoint':
       // A site that should have a task also has `no-listener`. A deploy checks no other router's port.
       return undefined
   }
-}
-
-/** Finds a task that has reported the member's port as closed, and still serves at its former port. */
-function formerPortOf(view: ClusterView, [member]: ClosedMembers): Pick<OutageCause, 'FormerPort'> {
-  for (const task of targetsOf(view).serving(member.serviceId)) {
-    const FormerPort = routedPortOf(task, member)
-    if (FormerPort === undefined || targetState(task, 'tcp', member.port) !== 'closed') continue
-    if (targetState(task, 'tcp', FormerPort) === 'open') return { FormerPort }
-  }
-  return {}
 }
 
 function shortestUptimeMs(catalog: CatalogReader, members: ClosedMembers, nowMs: number): number {

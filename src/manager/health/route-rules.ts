@@ -32,6 +32,7 @@ export const routesCheck: DoctorCheck = {
   findings: (examination, { down }) => [
     ...checkSwitch(examination),
     ...unservedFindings(examination, down.size > 0, 'route'),
+    ...checkFormerPorts(examination),
     ...checkRoutes(examination),
     ...checkWatchedFiles(examination),
     ...checkWatcher(examination),
@@ -58,6 +59,21 @@ export const routesCheck: DoctorCheck = {
     if (routes.count === 0) return { skipped: 'the edge has no route' }
     return `${countOf(routes.count, 'route')}${edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''}`
   },
+}
+
+/** Reports the sites that work only until their tasks restart, because a change has named a closed port. */
+function checkFormerPorts({ routes }: Examination): Finding[] {
+  const groups = Map.groupBy(routes?.atFormerPort ?? [], (it) => `${it.service} ${it.port}`)
+  return [...groups.values()].flatMap((group): Finding | [] => {
+    if (group[0] === undefined) return []
+    const { service, port, formerPort } = group[0]
+    return {
+      severity: 'warning',
+      what: `the next restart of ${service} takes down route ${listOf(distinct(group, 'route'))}`,
+      why: `the labels name port ${port}, which is closed; the running tasks still serve at the former port ${formerPort}`,
+      hint: 'correct the port in the labels, and deploy again',
+    }
+  })
 }
 
 function checkRoutes({ routes }: Examination): Finding[] {

@@ -402,6 +402,15 @@ export interface RouteExamination {
   readonly listings: readonly ListingProblem[]
   /** The routes without a task that accepts connections, once for each of their services. */
   readonly unserved?: readonly UnservedRoute[]
+  readonly atFormerPort?: readonly FormerPortRoute[]
+}
+
+/** A route whose labels name a closed `port`, and whose tasks serve at `formerPort` until they restart. */
+export interface FormerPortRoute {
+  readonly route: string
+  readonly service: string
+  readonly port: number
+  readonly formerPort: number
 }
 
 /**

@@ -15,6 +15,7 @@ import { servingContainersOf, type ServingContainers } from './derive-containers
 import { endpointsOf } from './derive-edge.ts'
 import { observedHealth } from './node-health.ts'
 import {
+  routedPortOf,
   servingTasksOf,
   targetState,
   type ServingTask,
@@ -34,9 +35,13 @@ export type RouteOutage =
   | { readonly kind: 'login-closed'; readonly members: ClosedMembers }
   /**
    * A site's own tasks do not accept on the port that its labels name. Visitors may still reach a
-   * replica in another stack, or an old task at its former port.
+   * replica in another stack, or an old task at `formerPort`, the port before a change of the labels.
    */
-  | { readonly kind: 'no-listener'; readonly members: ClosedMembers }
+  | {
+      readonly kind: 'no-listener'
+      readonly members: ClosedMembers
+      readonly formerPort: number | null
+    }
   /**
    * The ingress has no target at all for the members that are not idle. `closedPort` is the port on
    * which their running tasks do not listen, or null if no task runs.
@@ -82,7 +87,9 @@ export function routeOutagesOf(
     }
     if (isSite(linked, settings)) {
       const members = findClosed(catalog, targets, ownMembersOf(service.id, target.upstream))
-      if (members !== null) outages.push({ kind: 'no-listener', members })
+      if (members !== null) {
+        outages.push({ kind: 'no-listener', members, formerPort: formerPortOf(targets, members) })
+      }
     }
     return outages
   }
@@ -167,6 +174,16 @@ function findClosed(
   const members = all.filter((it) => wantsTasks(catalog, it))
   const [first, ...others] = members
   return first === undefined || members.some(accepts) ? null : [first, ...others]
+}
+
+/** Returns the former port of a task that still serves there, and has reported the member's port as closed. */
+function formerPortOf({ serving }: RouteTargets, [member]: ClosedMembers): number | null {
+  for (const task of serving(member.serviceId)) {
+    const port = routedPortOf(task, member)
+    if (port === undefined || targetState(task, 'tcp', member.port) !== 'closed') continue
+    if (targetState(task, 'tcp', port) === 'open') return port
+  }
+  return null
 }
 
 /** Whether a member should have a task that takes requests now. */

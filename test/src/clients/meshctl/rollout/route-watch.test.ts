@@ -1,12 +1,15 @@
 // Exit code 0 of a command that waits means that its routes are served.
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
+import { examineRoutes } from '#api/edge/route-list.ts'
+import { routesCheck } from '#manager/health/route-rules.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { serviceView } from '#model/service.ts'
 import { tasksOf } from '#model/task.ts'
 import { storeTrafficState } from '#model/traffic/state.ts'
 import { startApi } from '#test/support/api-server.ts'
+import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
 import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
 import type { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 import { reportListening } from '#test/support/fakes/listening-tasks.ts'
@@ -119,6 +122,17 @@ test('a mistyped port fails at once if a task has long served at the former port
   assert.equal(code, 1, err)
   assert.doesNotMatch(out, /waiting for route/)
   assert.match(err, /still serve at the former port 80, but their next restart takes the site down/)
+
+  // The doctor goes on saying so, after the error of the deploy has scrolled away.
+  const view = mesh.view()
+  const routes = examineRoutes(view, new Map(), mesh.self)
+  const { Findings } = diagnose([routesCheck], examinationOf({ view, routes }))
+  assert.deepEqual(
+    Findings.map(({ Severity, Problem }) => `${Severity}: ${Problem}`),
+    [
+      'warning: the next restart of web takes down route a.test@mesh: the labels name port 81, which is closed; the running tasks still serve at the former port 80',
+    ],
+  )
 })
 
 test('a closed port fails at the timeout, and a port that opens before it does not', async (t) => {
