@@ -10,7 +10,7 @@ import { overlayRules } from '#node/network/overlay-rules.ts'
 import { internalUpstreamKey } from '#wire/tables/route-table.ts'
 import type { LanHost } from '#test/support/namespaces.ts'
 import { OverlayLan, shellIn, type OverlayNode } from '#test/support/overlay/overlay-lan.ts'
-import { haproxyDefaults, tlsOptions } from './ingress/haproxy.ts'
+import { createMutualTls, haproxyDefaults } from './ingress/haproxy.ts'
 import { pathOf } from './ingress/programs.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { runWrk } from './ingress/wrk.ts'
@@ -141,7 +141,7 @@ async function useIngresses(testbed: Testbed, sandbox: Sandbox): Promise<ProxyPa
 /** Starts an HAProxy in the network namespace of the client, and another in that of the server. */
 async function startSidecars(testbed: Testbed, sandbox: Sandbox): Promise<ProxyPair> {
   const { overlay, client, server } = testbed
-  const [near, far] = overlay.nodes as readonly [OverlayNode, OverlayNode]
+  const tls = await createMutualTls(sandbox)
   selectPath(testbed, 'vxlan')
   for (const node of overlay.nodes) await node.kill()
 
@@ -153,14 +153,11 @@ async function startSidecars(testbed: Testbed, sandbox: Sandbox): Promise<ProxyP
     return pid
   }
   const pids = [
-    await start(server, [
-      `bind :8080 ssl ${tlsOptions(sandbox, far.identity, 'far')}`,
-      'server task 127.0.0.1:80',
-    ]),
+    await start(server, [`bind :8080 ssl ${tls.server}`, 'server task 127.0.0.1:80']),
     await start(client, [
       'bind :8080',
       'option forwardfor',
-      `server far ${serverAddress}:8080 ssl ${tlsOptions(sandbox, near.identity, 'near')}`,
+      `server far ${serverAddress}:8080 ssl ${tls.client}`,
     ]),
   ]
   return { client, server, url: 'http://127.0.0.1:8080/small', pids }

@@ -1,4 +1,5 @@
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
+import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
 import { addressesAt, ports, type ProxyUnderTest } from './proxy-under-test.ts'
 import type { ProxyPath } from './rows.ts'
 import type { Sandbox } from './sandbox.ts'
@@ -10,7 +11,7 @@ const splicingHost = '127.0.57.13'
 /** The two-node set-up that every proxy is configured for. Clients connect to the entry node. */
 export interface Topology {
   readonly backend: string
-  /** The node identities. HAProxy uses the same kind of keys and certificates as meshd. */
+  /** The identities of meshd's nodes. */
   readonly entry: NodeIdentity
   readonly remote: NodeIdentity
   /** The entry node has one service for each path. */
@@ -21,11 +22,14 @@ export interface Topology {
  * Starts an entry and a remote HAProxy with mutual TLS between them. The entry one also proxies to
  * the backend directly.
  */
-export function startHaproxyPair(sandbox: Sandbox, topology: Topology): ProxyUnderTest {
-  const { backend, entry, remote, paths } = topology
+export async function startHaproxyPair(
+  sandbox: Sandbox,
+  { backend, paths }: Topology,
+): Promise<ProxyUnderTest> {
+  const tls = await createMutualTls(sandbox)
   const bind = (path: ProxyPath): string => `bind ${entryHost}:${ports[path]}`
   const toRemote = (path: ProxyPath): string =>
-    `server far ${remoteHost}:${ports[path]} ssl ${tlsOptions(sandbox, entry, 'entry')}`
+    `server far ${remoteHost}:${ports[path]} ssl ${tls.client}`
   const services: Readonly<Record<ProxyPath, string>> = {
     tcp: `listen tcp
   mode tcp
@@ -55,11 +59,11 @@ export function startHaproxyPair(sandbox: Sandbox, topology: Topology): ProxyUnd
   const remoteSettings = `${haproxyDefaults}
 listen far-tcp
   mode tcp
-  bind ${remoteHost}:${ports['far-tcp']} ssl ${tlsOptions(sandbox, remote, 'far')}
+  bind ${remoteHost}:${ports['far-tcp']} ssl ${tls.server}
   server backend ${backend}
 listen far-http
   mode http
-  bind ${remoteHost}:${ports['far-http']} ssl ${tlsOptions(sandbox, remote, 'far')}
+  bind ${remoteHost}:${ports['far-http']} ssl ${tls.server}
   server backend ${backend}
 `
   const all = { entry: entrySettings, remote: remoteSettings }
@@ -106,11 +110,21 @@ defaults
   timeout client 1h
   timeout server 1h`
 
-/** Returns the options of `bind` or `server` for mutual TLS with a node's identity. */
-export function tlsOptions(sandbox: Sandbox, identity: NodeIdentity, name: string): string {
-  const ca = identity.caCertificatesPem.join('')
-  const chain = `${identity.certificatePem}${ca}${identity.tlsKeyPem}`
-  const certPath = sandbox.write(`${name}.pem`, chain, 0o600)
-  const caPath = sandbox.write('ca.pem', ca)
-  return `crt ${certPath} ca-file ${caPath} verify required`
+/**
+ * Creates a CA and two certificates, and returns the options of `server` and `bind` for mutual TLS.
+ * The keys are P-256, because Debian 12's HAProxy cannot load the ML-DSA keys of meshd's nodes.
+ */
+export async function createMutualTls(
+  sandbox: Sandbox,
+): Promise<{ client: string; server: string }> {
+  const cluster = new TestCluster(1, Date.now(), 'P-256')
+  const ca = cluster.ca.caCertificatePem
+  const caPath = sandbox.write('haproxy-ca.pem', ca)
+
+  const optionsOf = async (side: string): Promise<string> => {
+    const { certificatePem, tlsKeyPem } = await cluster.member()
+    const path = sandbox.write(`haproxy-${side}.pem`, certificatePem + ca + tlsKeyPem, 0o600)
+    return `crt ${path} ca-file ${caPath} verify required`
+  }
+  return { client: await optionsOf('client'), server: await optionsOf('server') }
 }

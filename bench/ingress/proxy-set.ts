@@ -49,7 +49,7 @@ async function startAll(
 ): Promise<ProxyUnderTest[]> {
   const proxies: ProxyUnderTest[] = []
   for (const engine of engines) proxies.push(await startMeshd(sandbox, topology, engine))
-  if (peers.includes('haproxy')) proxies.push(startHaproxyPair(sandbox, topology))
+  if (peers.includes('haproxy')) proxies.push(await startHaproxyPair(sandbox, topology))
   if (peers.includes('haproxy-splice')) {
     proxies.push(startSplicingHaproxy(sandbox, topology.backend))
   }

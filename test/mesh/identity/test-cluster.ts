@@ -9,6 +9,7 @@ import {
   verifyCertificateRequest,
   createCertificateRequest,
 } from '#mesh/identity/certificate-request.ts'
+import type { GeneratedKeyType } from '#mesh/identity/key-types.ts'
 import { generateNodeKeys } from '#mesh/identity/keys.ts'
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 
@@ -20,11 +21,14 @@ export class TestCluster {
   readonly clusterId: string
   readonly ca: SigningCa
   readonly #random: SeededRandom
+  readonly #keyType: GeneratedKeyType | undefined
 
-  constructor(seed = 1, nowMs = Date.now()) {
+  /** @param keyType - The type of the CA's and the members' keys. By default, that of a new cluster. */
+  constructor(seed = 1, nowMs = Date.now(), keyType?: GeneratedKeyType) {
+    this.#keyType = keyType
     this.#random = new SeededRandom(seed)
     this.clusterId = generateId(this.#random)
-    this.ca = createRootCa(this.clusterId, nowMs)
+    this.ca = createRootCa(this.clusterId, nowMs, undefined, keyType)
   }
 
   generateNodeId(): NodeId {
@@ -34,7 +38,7 @@ export class TestCluster {
   async member(
     options: { role?: NodeRole; node?: NodeId; nowMs?: number } = {},
   ): Promise<NodeIdentity> {
-    const { peerId, tlsKeyPem, libp2pPrivateKey } = await generateNodeKeys()
+    const { peerId, tlsKeyPem, libp2pPrivateKey } = await generateNodeKeys(this.#keyType)
     const identity = {
       nodeId: options.node ?? this.generateNodeId(),
       clusterId: this.clusterId,
