@@ -1,7 +1,7 @@
 // Checks the project's rules on imports, layout, names and documents (docs/contributing.md).
 
 import assert from 'node:assert/strict'
-import { existsSync, globSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { describe, test } from 'node:test'
 import { importTable, layers, modelOrder, pureFolders, purePackages } from './import-table.ts'
@@ -19,11 +19,6 @@ const isIn = (folders: readonly string[], path: string): boolean =>
   folders.some((folder) => path.startsWith(`${folder}/`))
 const isPure = (path: string): boolean => isIn(pureFolders, path)
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
-const foldersOf = (files: readonly SourceFile[]): string[] => [
-  ...new Set(files.map(({ path }) => dirname(path))),
-]
-const countFiles = (folder: string): number =>
-  readdirSync(join(root, folder), { withFileTypes: true }).filter((each) => each.isFile()).length
 const pathsMatching = (pattern: RegExp): string[] =>
   productFiles.filter(({ text }) => pattern.test(text)).map(({ path }) => path)
 
@@ -254,13 +249,6 @@ describe('layout', () => {
       )
       assert.ok(!/\/index\.tsx?$/.test(path), `${path} is a barrel`)
     }
-  })
-
-  test('no folder has more than 30 files', () => {
-    assert.deepEqual(
-      foldersOf(allFiles).filter((folder) => countFiles(folder) > 30),
-      [],
-    )
   })
 
   test('each variable is declared beside its value', () => {

@@ -37,7 +37,7 @@ import {
 } from './check.ts'
 import { defaultHoldMs, liveRecordOf, maintenanceMs, undecided } from './condition.ts'
 import type { Condition, ManagerFacts, Verdict } from './condition.ts'
-import { overloadFindings } from './overload/overload-rules.ts'
+import { overloadFindings } from './overload-rules.ts'
 import { replacedFiles } from './process-rules.ts'
 import { describeLostHome } from '../homes/lost-home.ts'
 import { engineFaultOf } from '../orchestrator/node-health.ts'

@@ -47,7 +47,7 @@ import {
   type Verdict,
 } from './condition.ts'
 import { jobConditions } from './job-rules.ts'
-import { oomFindings, oomNotes } from './overload/oom-rules.ts'
+import { oomFindings, oomNotes } from './oom-rules.ts'
 import { unknownNode } from './reference-rules.ts'
 import { heldCanary } from './traffic-control-rules.ts'
 

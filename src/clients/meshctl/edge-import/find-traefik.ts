@@ -6,7 +6,7 @@ import {
   isShellScript,
   type TraefikDeployment,
   type TraefikPort,
-} from '#model/edge-import/deployment.ts'
+} from '../../traefik-import/deployment.ts'
 import type { TraefikReach } from '#model/edge/settings.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import type { ApiData, ApiNode, ApiService } from '#model/responses/objects.ts'

@@ -3,7 +3,7 @@ import { defaultEdgeSettings, type EdgeSettings } from '#model/edge/settings.ts'
 import type { AccessPreview, AccessProposal } from '#model/responses/access.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ApiNode, ApiService } from '#model/responses/objects.ts'
-import type { ImportedSettings } from '#model/edge-import/repeat.ts'
+import type { ImportedSettings } from '../../traefik-import/repeat.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
 import { previewAccess } from '../access/preview.ts'
 import {

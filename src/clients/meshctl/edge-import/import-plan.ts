@@ -8,9 +8,9 @@ import {
   isShellScript,
   staticFileCandidates,
   variableEntriesOf,
-} from '#model/edge-import/deployment.ts'
-import { isProviderVariable } from '#model/edge-import/resolvers.ts'
-import { translateTraefik, type TraefikTranslation } from '#model/edge-import/translate.ts'
+} from '../../traefik-import/deployment.ts'
+import { isProviderVariable } from '../../traefik-import/resolvers.ts'
+import { translateTraefik, type TraefikTranslation } from '../../traefik-import/translate.ts'
 import { findAddressProblems } from '#model/edge/link/reach/target-limit.ts'
 import {
   defaultEdgeSettings,

@@ -1,7 +1,7 @@
 // Fits Traefik's settings to a cluster, and makes the steps that store them. The planning is pure.
 import { hash } from 'node:crypto'
 import { countOf, listOf } from '#model/formats/words.ts'
-import { mergeImport, type ImportedSettings } from '#model/edge-import/repeat.ts'
+import { mergeImport, type ImportedSettings } from '../../traefik-import/repeat.ts'
 import {
   dockerHostName,
   startWatcherCommand,

@@ -3,7 +3,7 @@
 import type { ServiceSpec } from '#model/docker.ts'
 import { isSameAlias } from '#model/edge/aliases/alias.ts'
 import { aliasesOfService } from '#model/edge/aliases/from-traefik.ts'
-import { isShellScript } from '#model/edge-import/deployment.ts'
+import { isShellScript } from '../../traefik-import/deployment.ts'
 import type { EdgeFallback } from '#model/edge/settings.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { addCertificates } from '../edge/edge.ts'

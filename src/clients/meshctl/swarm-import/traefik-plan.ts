@@ -1,7 +1,7 @@
 // Decides how the Swarm's Traefik runs behind the edge. It is pure.
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
-import { sectionOf } from '#model/edge-import/deployment.ts'
+import { sectionOf } from '../../traefik-import/deployment.ts'
 import { isBuiltInEntryPoint, type EdgeFallback } from '#model/edge/settings.ts'
 import {
   groupEntries,

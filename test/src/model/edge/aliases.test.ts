@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { aliasesOfContainer, aliasesOfService } from '#model/edge/aliases/from-traefik.ts'
-import { flagEntriesOf } from '#model/edge-import/deployment.ts'
-import { translateTraefik } from '#model/edge-import/translate.ts'
+import { flagEntriesOf } from '#clients/traefik-import/deployment.ts'
+import { translateTraefik } from '#clients/traefik-import/translate.ts'
 import { formatEntryPort } from '#model/edge/settings.ts'
 
 const Ports = { web: 80 }

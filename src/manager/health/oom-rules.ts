@@ -4,7 +4,7 @@ import { listOf, withCause } from '#model/formats/words.ts'
 import { nodesOf } from '#model/node.ts'
 import { oomRetentionMs } from '#model/observed.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
-import type { Condition, HealthFacts } from '../condition.ts'
+import type { Condition, HealthFacts } from './condition.ts'
 
 /** This many kills of a service in a day raise an alert. */
 const minAlertKills = 3

@@ -1,6 +1,6 @@
 // Translates Traefik's `certificatesResolvers` into the cluster's one ACME account.
-import type { AcmeDnsSettings, AcmeSettings } from '../edge/acme-settings.ts'
-import { groupEntries, OptionReader, type OptionEntry } from '../edge/read/traefik/options.ts'
+import type { AcmeDnsSettings, AcmeSettings } from '#model/edge/acme-settings.ts'
+import { groupEntries, OptionReader, type OptionEntry } from '#model/edge/read/traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
 /** The ACME settings, credentials and files that follow from Traefik's certificate resolvers. */

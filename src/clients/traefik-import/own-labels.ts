@@ -1,6 +1,6 @@
 // The labels on Traefik itself. They often define the middlewares of other stacks, a redirect, or wildcard names.
-import { splitReference } from '../edge/read/reference.ts'
-import { readTraefikLabels } from '../edge/read/traefik/labels.ts'
+import { splitReference } from '#model/edge/read/reference.ts'
+import { readTraefikLabels } from '#model/edge/read/traefik/labels.ts'
 import type { ImportRemarks } from './deployment.ts'
 
 type Labels = Readonly<Record<string, string>>

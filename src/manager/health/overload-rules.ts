@@ -2,8 +2,8 @@
 import type { NodeView } from '#model/node.ts'
 import { overloadRetentionMs, type Overload } from '#model/observed.ts'
 import { describeUsers } from '#model/stats/overload.ts'
-import { asArgument } from '../check.ts'
-import type { Condition, HealthFacts } from '../condition.ts'
+import { asArgument } from './check.ts'
+import type { Condition, HealthFacts } from './condition.ts'
 
 /** So many overloads of a kind in a day raise an alert. One or two may be a backup of the whole machine. */
 const minAlertCount = 3

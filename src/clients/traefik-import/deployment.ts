@@ -1,5 +1,5 @@
 // How a Traefik runs, and the sources of its static configuration.
-import type { OptionEntry } from '../edge/read/traefik/options.ts'
+import type { OptionEntry } from '#model/edge/read/traefik/options.ts'
 
 /** A port of Traefik's container that its host publishes. */
 export interface TraefikPort {

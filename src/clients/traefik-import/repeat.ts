@@ -1,8 +1,8 @@
 // A repeated import is a three-way merge of Traefik's settings, the edge's settings, and the last import.
 import { isJsonObject } from '#mesh/base/json.ts'
-import { defaultLimit } from '../labels/limits.ts'
-import { edgeSettingRows } from '../edge/setting-rows.ts'
-import { defaultsOf, hasImportedTraefik, type EdgeSettings } from '../edge/settings.ts'
+import { defaultLimit } from '#model/labels/limits.ts'
+import { edgeSettingRows } from '#model/edge/setting-rows.ts'
+import { defaultsOf, hasImportedTraefik, type EdgeSettings } from '#model/edge/settings.ts'
 
 /** The settings that an import writes. The API leaves the other settings as they are. */
 export type ImportedSettings = Partial<Omit<EdgeSettings, 'Enabled'>>

@@ -1,7 +1,7 @@
 // Translates Traefik's `entryPoints`.
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { isTrustedSubnet } from '../cluster/proxy-trust.ts'
-import { listOf } from '../formats/words.ts'
+import { isTrustedSubnet } from '#model/cluster/proxy-trust.ts'
+import { listOf } from '#model/formats/words.ts'
 import {
   canonicalEntryPoint,
   defaultEdgeSettings,
@@ -11,9 +11,9 @@ import {
   type EdgeSettings,
   type EntryPointDefaults,
   type EntryPointSettings,
-} from '../edge/settings.ts'
-import { escapeOptions } from '../edge/read/traefik/middlewares.ts'
-import { groupEntries, OptionReader, type OptionEntry } from '../edge/read/traefik/options.ts'
+} from '#model/edge/settings.ts'
+import { escapeOptions } from '#model/edge/read/traefik/middlewares.ts'
+import { groupEntries, OptionReader, type OptionEntry } from '#model/edge/read/traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
 /** The part of the settings that follows from the entry points. */
