@@ -27,3 +27,11 @@ export function modeView(mode: ServiceMode | undefined): ModeView {
 /** Whether a service has a task on each node, and so no slots. It may be a job. */
 export const isGlobal = (mode: ServiceMode | undefined): boolean =>
   modeView(mode).kind.startsWith('global')
+
+/** Whether a service is replicated and has no replicas. A stopped service has none; a sleeping one keeps them. */
+export const isScaledToZero = (mode: ModeView): boolean =>
+  mode.kind === 'replicated' && mode.replicas === 0
+
+/** Whether a service is replicated and has at least one replica. */
+export const hasReplicas = (mode: ModeView): boolean =>
+  mode.kind === 'replicated' && mode.replicas > 0

@@ -16,6 +16,7 @@ import {
 } from '#model/secrets/data-object.ts'
 import { mapReferences } from '#model/secrets/data-reference.ts'
 import type { PutDataResult } from '#model/responses/extensions.ts'
+import { hasReplicas } from '#model/service-mode.ts'
 import { servingOf, withForcedUpdate, type ServiceView } from '#model/service.ts'
 import { servicesRollingBackTo, servicesUsing } from '#model/data-users.ts'
 import { releaserScopeOf } from '../server/releaser-scope.ts'
@@ -137,10 +138,7 @@ function servicesKeeping(
 const isOnTrial = (service: ServiceView): boolean => servingOf(service) !== service
 
 const beginsCanary = (service: ServiceView): boolean =>
-  service.mesh.traffic.canary !== null &&
-  service.mode.kind === 'replicated' &&
-  service.mode.replicas > 0 &&
-  !isOnTrial(service)
+  service.mesh.traffic.canary !== null && hasReplicas(service.mode) && !isOnTrial(service)
 
 function planPut(
   context: ApiContext,

@@ -9,6 +9,7 @@ import { isJob } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
+import { hasReplicas, isScaledToZero } from '#model/service-mode.ts'
 import {
   rollbackSpecOf,
   serviceById,
@@ -98,10 +99,10 @@ export function continueUpdate(
       ? withSamePreviousSpec(before.body, next)
       : settled
   }
-  const wantsTasks = after.mode.kind !== 'replicated' || after.mode.replicas > 0
+  const isEmpty = isScaledToZero(after.mode)
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
-  if (isAmended && wantsTasks) return amend(before, next)
-  return state === 'paused' ? resume(amend(before, next), wantsTasks) : settled
+  if (isAmended && !isEmpty) return amend(before, next)
+  return state === 'paused' ? resume(amend(before, next), isEmpty) : settled
 }
 
 /** A write that replaces tasks, and the state in which it finds the service. */
@@ -172,7 +173,7 @@ function isUntried(catalog: CatalogReader, service: ServiceView, tasks: TaskView
 
 /** Whether a service should have tasks, but its restart policy starts no more. */
 const hasGivenUp = ({ mode }: ServiceView, tasks: TaskView[]): boolean =>
-  tasks.length === 0 && mode.kind === 'replicated' && mode.replicas > 0
+  tasks.length === 0 && hasReplicas(mode)
 
 /**
  * Gives the next service the current rollback target. The next update is then tried against the
@@ -186,7 +187,7 @@ function withSameTarget({ body }: ServiceView, next: Service): Service {
 /** Whether the service should have tasks, but the leader has created none yet. */
 function awaitsFirstTasks(catalog: CatalogReader, service: ServiceView): boolean {
   if (tasksOfService(catalog, service.id).some(holdsSlot)) return false
-  if (service.mode.kind === 'replicated') return service.mode.replicas > 0
+  if (service.mode.kind === 'replicated') return hasReplicas(service.mode)
   return nodesOf(catalog).some((node) => checkEligibility(node, service) === null)
 }
 
@@ -237,10 +238,10 @@ function amend(before: ServiceView, { PreviousSpec: _replaced, ...next }: Servic
  * Resumes a paused update. It begins again, so that its earlier failures do not count. The leader
  * sets its status, unless there are no tasks from which it could tell.
  */
-const resume = ({ UpdateStatus: paused, ...service }: Service, wantsTasks: boolean): Service => ({
+const resume = ({ UpdateStatus: paused, ...service }: Service, isEmpty: boolean): Service => ({
   ...service,
   ...(paused &&
-    !wantsTasks && {
+    isEmpty && {
       UpdateStatus: {
         State: 'updating',
         StartedAt: paused.StartedAt,

@@ -8,6 +8,7 @@ import type { Service, ServiceSpec } from '#model/docker.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import {
   isRollback,
   previousSpecOf,
@@ -44,8 +45,7 @@ export function isUnproven(catalog: CatalogReader, service: ServiceView, nowMs: 
   }
 
   // A stop during the update has removed the tasks.
-  const wantsNoTasks = mode.kind === 'replicated' && mode.replicas === 0
-  return tasks.length > 0 || wantsNoTasks
+  return tasks.length > 0 || isScaledToZero(mode)
 }
 
 /**

@@ -7,6 +7,7 @@ import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
@@ -36,7 +37,7 @@ export function visibleUpdateStatus(
   // The spec still has its replicas, so a client would wait for them.
   if (service.mesh.isStopped) return completed('the service is stopped')
   const { mode, updateStatus } = service
-  if (updateStatus?.State === 'updating' && mode.kind === 'replicated' && mode.replicas === 0) {
+  if (updateStatus?.State === 'updating' && isScaledToZero(mode)) {
     return completed('the update continues when the service has replicas')
   }
   const canary = canaryOnTrial(trafficStateOf(view.catalog, id), service)

@@ -6,9 +6,9 @@ import { listOf } from '#model/formats/words.ts'
 import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
-import { modeView } from '#model/service-mode.ts'
+import { isScaledToZero, modeView } from '#model/service-mode.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
-import { namedMountsOf, wantsTasks } from '#model/volumes/users.ts'
+import { namedMountsOf, holdsVolume } from '#model/volumes/users.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
@@ -58,10 +58,10 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
 }
 
 function writerWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
-  if (service.mode.kind === 'replicated' && service.mode.replicas === 0) return []
+  if (isScaledToZero(service.mode)) return []
   const conflict = findWriterConflict(catalog, service)
   if (conflict !== null) return [withRemedy(`its tasks wait: ${conflict.reason}`, conflict.hint)]
-  const others = otherWritersOf(catalog, service).filter(wantsTasks)
+  const others = otherWritersOf(catalog, service).filter(holdsVolume)
   return [...Map.groupBy(others, ({ mount }) => mount.source)].map(([name, writers]) => {
     const names = listOf([...new Set(writers.map((it) => it.service.name))])
     return `volume ${name} is also written by ${names}. Two programs that write the same files corrupt a database; mount it read-only where a service only reads`

@@ -4,6 +4,7 @@ import { assert } from '#mesh/base/assert.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { movableTasksOf } from '#manager/traffic/rebalancer.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import { serviceById, type ServiceView } from '#model/service.ts'
 import {
   canaryOnTrial,
@@ -84,7 +85,7 @@ export const wakeOnRequest: ApiHandler<'POST /services/{}/wake'> = async (contex
   await retryOnContention(context, async (view) => {
     const service = findServiceView(view, request.reference)
     const { name, mode, mesh } = service
-    if (mode.kind === 'replicated' && mode.replicas === 0) {
+    if (isScaledToZero(mode)) {
       const command = mesh.isStopped ? `start ${name}` : `scale ${name}=1`
       const why = `it is ${mesh.isStopped ? 'stopped' : 'scaled to 0'}, and not asleep`
       throw conflict(`service ${name} cannot wake`, why, `run \`meshctl service ${command}\``)

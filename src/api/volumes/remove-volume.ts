@@ -9,7 +9,7 @@ import { listCopies, type VolumeCopy } from '#model/volumes/copies.ts'
 import { setAsideAtMs } from '#model/volumes/folders.ts'
 import { copiesThatStay, findRemovalRisk } from '#model/volumes/removal.ts'
 import { copiesOf } from '#model/volumes/report.ts'
-import { usesByName, usesOfHome, wantsTasks, type VolumeUse } from '#model/volumes/users.ts'
+import { usesByName, usesOfHome, holdsVolume, type VolumeUse } from '#model/volumes/users.ts'
 import {
   adoptedVolume,
   createVolume,
@@ -180,7 +180,7 @@ function usesOf({ catalog }: ClusterView, name: string, volume?: VolumeView): Vo
 
 function requireUnused(view: ClusterView, name: string, volume?: VolumeView): void {
   const services = usesOf(view, name, volume)
-    .filter(wantsTasks)
+    .filter(holdsVolume)
     .map(({ service }) => service.name)
   if (services.length === 0) return requireNoRollbackUse(view, name)
   throw conflict(
@@ -205,7 +205,7 @@ function requireNoRollbackUse({ catalog }: ClusterView, name: string): void {
   const user = servicesOf(catalog).find((service) => {
     const spec = neededRollbackSpecOf(service)
     const mounts = spec === undefined ? [] : classifyMounts(spec, 1, service.id)
-    return mounts.some((mount) => mount.source === name && wantsTasks({ service, mount }))
+    return mounts.some((mount) => mount.source === name && holdsVolume({ service, mount }))
   })
   if (user !== undefined) throw conflict(`volume ${name} is in use`, ...explainRollbackUse(user))
 }
@@ -292,7 +292,7 @@ function endHome(
   if (volume === undefined) return []
   if (volume.epoch !== epoch) throw conflict(`volume ${name} got another home during its removal`)
   // A service that was deployed in the meantime may have a task on the home already.
-  if (usesOf(view, name, volume).some(wantsTasks)) {
+  if (usesOf(view, name, volume).some(holdsVolume)) {
     return [updateVolume(volume, adoptedVolume(volume, home, 'empty'))]
   }
   if (!hasRemainingData) return [deleteVolume(volume)]
@@ -323,7 +323,7 @@ async function removeCopies(
   if (hasOtherCopies) return
   await retryOnContention(context, async (current) => {
     const unused = volumesNamed(current.catalog, name).filter(
-      (volume) => volume.home === null && !usesOf(current, name, volume).some(wantsTasks),
+      (volume) => volume.home === null && !usesOf(current, name, volume).some(holdsVolume),
     )
     if (unused.length > 0) await context.write(unused.map(deleteVolume))
   })

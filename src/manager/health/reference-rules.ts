@@ -4,6 +4,7 @@ import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import { siteOf } from '#model/cluster/sites.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { nodesOf } from '#model/node.ts'
+import { hasReplicas } from '#model/service-mode.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { findNeeded } from '#model/traffic/sleep.ts'
@@ -16,11 +17,11 @@ import type { Condition } from './condition.ts'
 export function unknownNode(catalog: CatalogReader, service: ServiceView): Finding | null {
   const { id, name, mode, mesh, template } = service
   const { constraints } = template
-  const wantsTasks =
-    mode.kind === 'replicated'
-      ? mode.replicas > 0
-      : mode.kind === 'global' || mesh.schedule !== null
-  if (constraints.length === 0 || !wantsTasks) return null
+  const needsNode =
+    hasReplicas(mode) ||
+    mode.kind === 'global' ||
+    (mode.kind !== 'replicated' && mesh.schedule !== null)
+  if (constraints.length === 0 || !needsNode) return null
   const hasTask = tasksOfService(catalog, id).some(
     ({ isRunnable, hasEnded, node }) =>
       isRunnable && !hasEnded && (node !== null || mesh.schedule === null),

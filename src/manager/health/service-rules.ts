@@ -11,6 +11,7 @@ import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { hasProcess, taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { isInPortRange, parsePortList } from '#model/formats/port-list.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import { serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
 import { portsOfTask } from '#model/task-ports.ts'
 import {
@@ -126,7 +127,7 @@ function isConfirmed({ catalog, observed }: ClusterView, service: ServiceView): 
   const { id, mesh } = service
   const wanted = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
   if (wanted.length === 0) {
-    return isScaledToZero(service) || mesh.isStopped || mesh.traffic.sleep !== null
+    return isScaledToZero(service.mode) || mesh.isStopped || mesh.traffic.sleep !== null
   }
   return wanted.every((task) => hasProcess(observed, task))
 }
@@ -144,7 +145,7 @@ export function failingServices(examination: Examination): Condition[] {
     unknownNode(view.catalog, service) === null ? explainPending(view, service) : null,
   )
   return lastingServices(view).flatMap((service) => {
-    if (isScaledToZero(service)) return []
+    if (isScaledToZero(service.mode)) return []
     const tasks = slotTasksOf(view, service)
     const missing = withoutVolume.has(service.name) ? null : unplaced(context, service, tasks)
     return [
@@ -163,7 +164,7 @@ export function* serviceConditions(facts: ServiceFacts): Generator<Verdict[]> {
     (service, task) => explanations.get((task ?? service).id) ?? null,
   )
   for (const service of servicesOf(view.catalog)) {
-    if (isScaledToZero(service)) continue
+    if (isScaledToZero(service.mode)) continue
     const problems = problemsOfJob(view.catalog, service, nowMs)
     const tasks = slotTasksOf(view, service)
     if (problems !== null) {
@@ -199,9 +200,6 @@ const contextOf = (
     ),
   ),
 })
-
-const isScaledToZero = ({ mode }: ServiceView): boolean =>
-  mode.kind === 'replicated' && mode.replicas === 0
 
 const slotTasksOf = ({ catalog }: ClusterView, { id }: ServiceView): TaskView[] =>
   tasksOfService(catalog, id).filter(holdsSlot).map(seenFromSlot)

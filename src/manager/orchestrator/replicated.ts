@@ -1,4 +1,5 @@
 import type { NodeId } from '#mesh/base/ids.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, seenFromSlot, type TaskView } from '#model/task.ts'
 import {
@@ -62,7 +63,7 @@ function releaseSlots(
   slots: ReadonlySet<number>,
 ): void {
   const { id, mode, mesh } = service
-  const isStopped = mode.kind === 'replicated' && mode.replicas === 0
+  const isStopped = isScaledToZero(mode)
   if (slots.size === 0 && !isStopped) return
   const isAutomatic =
     !isStopped && (mesh.traffic.scale !== null || isAsleep(changeSet.trafficOf(id), service))

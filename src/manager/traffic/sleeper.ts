@@ -7,6 +7,7 @@ import type { CompiledEdge } from '#model/edge/compile.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
 import { taskRecordOf } from '#model/observed.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import type { ServiceView } from '#model/service.ts'
 import { tasksOfService, type TaskView } from '#model/task.ts'
 import { hasDirectClients } from '#model/traffic/figures.ts'
@@ -81,7 +82,7 @@ export class Sleeper {
     const { nowMs, isFresh, figures } = round
     const { sleep, scale } = service.mesh.traffic
     const { Sleep } = state
-    if (sleep === null || (service.mode.kind === 'replicated' && service.mode.replicas === 0)) {
+    if (sleep === null || isScaledToZero(service.mode)) {
       return Sleep === undefined ? state : { ...state, Sleep: undefined }
     }
 

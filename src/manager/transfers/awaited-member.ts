@@ -1,6 +1,7 @@
 // Keeps a drain from stopping a member while another member is away. A database of three members
 // survives the absence of one, and stops its writes without two.
 import { isInFuture } from '#mesh/base/clock.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
@@ -37,7 +38,7 @@ export function findAwaitedMember(store: HomeStore, { users }: VolumeGroup): Awa
 /** Lists the members that should run. A stop, a sleep and the autoscaler give up slots on purpose. */
 function wantedMembersOf(store: HomeStore, service: ServiceView): WantedMember[] {
   const members = membersOf(store, service)
-  const isStopped = service.mode.kind === 'replicated' && service.mode.replicas === 0
+  const isStopped = isScaledToZero(service.mode)
   if (members.length < 2 || isStopped) return []
 
   // The pass has working copies only of the tasks of the services in its scope.

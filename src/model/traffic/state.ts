@@ -3,6 +3,7 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, newObject, putChange } from '../catalog-object.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
+import { hasReplicas } from '../service-mode.ts'
 import { servingOf, type ServiceView } from '../service.ts'
 import type { TaskView } from '../task.ts'
 
@@ -185,7 +186,7 @@ export function isAsleep(
 ): boolean {
   if (Sleep?.IsAsleep !== true || mesh.traffic.sleep === null) return false
   const isUpdating = ['updating', 'rollback_started'].includes(updateStatus?.State ?? '')
-  return mode.kind === 'replicated' && mode.replicas > 0 && !isUpdating
+  return hasReplicas(mode) && !isUpdating
 }
 
 /** Returns the number of slots that a replicated service should have now, and 0 for another mode. */

@@ -6,7 +6,7 @@ import type { ClusterView } from '../observed.ts'
 import { adviseRestore, fallbacksOf } from './advice.ts'
 import { isNodeLost, listCopies } from './copies.ts'
 import { findServiceWithPartner } from './members.ts'
-import { servicesOfVolume, namedMountsOf, wantsTasks } from './users.ts'
+import { servicesOfVolume, namedMountsOf, holdsVolume } from './users.ts'
 import type { VolumeView } from './volume.ts'
 
 /**
@@ -25,7 +25,7 @@ export type FailoverState = 'possible' | 'running' | 'member' | 'manual' | 'unus
 export const servicesWaitingFor = ({ catalog }: ClusterView, volume: VolumeView): string[] =>
   servicesOfVolume(catalog, volume.body).flatMap((service) => {
     const mount = namedMountsOf(service).find(({ source }) => source === volume.name)
-    return mount !== undefined && wantsTasks({ service, mount }) ? service.name : []
+    return mount !== undefined && holdsVolume({ service, mount }) ? service.name : []
   })
 
 /** Returns whether a volume should be failed over, or undefined unless its home is lost. */

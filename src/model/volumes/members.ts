@@ -4,6 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
 import type { ClusterView } from '../observed.ts'
+import { isScaledToZero } from '../service-mode.ts'
 import type { ServiceView } from '../service.ts'
 import { tasksOfService, type TaskView } from '../task.ts'
 import { isNodeLost } from './copies.ts'
@@ -49,7 +50,7 @@ export function membersOf(reader: MemberReader, service: ServiceView): ServiceMe
     return named.filter(({ body }) => named.length === 1 || body.Services.includes(service.name))
   }
 
-  const isStopped = mode.replicas === 0
+  const isStopped = isScaledToZero(mode)
   const lastSlot = isStopped ? maxExpandedSlots : Math.min(mode.replicas, maxExpandedSlots)
   const members: ServiceMember[] = []
   for (let slot = 1; slot <= lastSlot; slot++) {

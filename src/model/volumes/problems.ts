@@ -7,7 +7,7 @@ import { adviseOnStray, restoreCommand } from './advice.ts'
 import { isNodeLost, isNodeStarting, type VolumeCopy } from './copies.ts'
 import { describeRunningMembers, membersOf } from './members.ts'
 import { replicaName } from './transfer.ts'
-import { wantsTasks, type VolumeUse } from './users.ts'
+import { holdsVolume, type VolumeUse } from './users.ts'
 import type { VolumeView } from './volume.ts'
 import { describeDuplicate, findWriterConflict, otherWritersOf } from './writers.ts'
 import { awaitStartHint } from '../remedies.ts'
@@ -111,7 +111,7 @@ function checkWriters(
   { volume, home, uses }: ExaminedVolume,
 ): VolumeFinding[] {
   const Nodes = home === '' ? [] : [home]
-  const services = [...new Set(uses.filter(wantsTasks).map(({ service }) => service))]
+  const services = [...new Set(uses.filter(holdsVolume).map(({ service }) => service))]
   if (services.length < 2) return []
 
   for (const service of services) {
@@ -140,7 +140,7 @@ function checkStart(
   findObstacle: FindObstacle,
 ): VolumeFinding[] {
   const Nodes = home === '' ? [] : [home]
-  const services = uses.filter(wantsTasks).map(({ service }) => service)
+  const services = uses.filter(holdsVolume).map(({ service }) => service)
   const obstacle = findObstacle(view, volume)
   // While a drain waits, the volume's task keeps running.
   const isDrainWaiting = obstacle?.kind === 'drained' && volume.body.Drain?.WaitsFor !== undefined

@@ -16,7 +16,7 @@ import {
 } from './problems.ts'
 import { stackRestoreState } from './stack-restore.ts'
 import { reportTransfers, type TransferReport } from './transfer-report.ts'
-import { wantsTasks, usesByName, usesOfHome, type VolumeUse } from './users.ts'
+import { holdsVolume, usesByName, usesOfHome, type VolumeUse } from './users.ts'
 import {
   deviceAtHome,
   removedHomeOf,
@@ -137,7 +137,7 @@ export function reportWithoutHome(
   // A service that may sleep needs its volumes at its next wake.
   const isUsed = uses.some(
     (use) =>
-      (use.service.mesh.traffic.sleep !== null && wantsTasks(use)) ||
+      (use.service.mesh.traffic.sleep !== null && holdsVolume(use)) ||
       tasksOfService(catalog, use.service.id).some(({ isRunnable }) => isRunnable),
   )
 

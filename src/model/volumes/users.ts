@@ -1,6 +1,7 @@
 // Which services mount a volume, according to their specs.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
+import { isScaledToZero } from '../service-mode.ts'
 import { serviceByName, servicesOf, servingOf, type ServiceView } from '../service.ts'
 import { classifyMounts, type ClassifiedMount } from './mounts.ts'
 import type { Volume, VolumeView } from './volume.ts'
@@ -82,11 +83,10 @@ export const deviceInSpecs = (
   )
 
 /**
- * Whether the service of a mount is meant to have tasks. As in Swarm, a service that is scaled to
- * zero does not hold its volumes.
+ * Whether the service of a mount holds the volume. As in Swarm, a service that is scaled to zero
+ * does not.
  */
-export const wantsTasks = ({ service: { mode } }: VolumeUse): boolean =>
-  mode.kind !== 'replicated' || mode.replicas > 0
+export const holdsVolume = ({ service: { mode } }: VolumeUse): boolean => !isScaledToZero(mode)
 
 /** Groups the mounts of all services by the name of the volume. */
 export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {

@@ -10,7 +10,7 @@ import { servicesOf, type ServiceView } from '../service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '../task.ts'
 import { suitsAll } from './claims.ts'
 import { classifyMounts, classifyTaskMounts, writesData, type ClassifiedMount } from './mounts.ts'
-import { namedMountsOf, wantsTasks, type VolumeUse } from './users.ts'
+import { namedMountsOf, holdsVolume, type VolumeUse } from './users.ts'
 import { volumesNamed } from './volume.ts'
 
 /**
@@ -155,7 +155,7 @@ export function findWriterConflict(
     const { service: other, mount } = writer
     if (!writer.isDuplicate || hasUsed(service, mount.source)) continue
     const isFirst = service.version === 0 || byCreation(other, service) < 0
-    const isLasting = !other.mode.kind.endsWith('job') && wantsTasks(writer)
+    const isLasting = !other.mode.kind.endsWith('job') && holdsVolume(writer)
     const isHolder = isLasting && (isFirst || hasUsed(other, mount.source))
     if (isHolder || tasksOn(other, mount.source, isLive)) {
       return { volume: mount.source, isTransient: !isHolder, ...describeDuplicate(writer) }

@@ -9,6 +9,7 @@ import { subrequestOf } from '#model/edge/resolve/middlewares.ts'
 import type { EdgeUpstream, UpstreamMember } from '#model/edge/resolve/upstreams.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import { serviceById } from '#model/service.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { servingContainersOf, type ServingContainers } from './derive-containers.ts'
@@ -119,7 +120,7 @@ export const isSiteInUse = (
 /** Whether a service is stopped or scaled to zero. A sleeping service is not, because a request wakes it. */
 function isSwitchedOff(catalog: CatalogReader, serviceId: string): boolean {
   const mode = serviceById(catalog, serviceId)?.mode
-  return mode?.kind === 'replicated' && mode.replicas === 0
+  return mode !== undefined && isScaledToZero(mode)
 }
 
 /** Checks that the ingress has a task, a container or a server for an upstream. */
@@ -171,7 +172,7 @@ function findClosed(
   const accepts = ({ serviceId, port }: UpstreamMember): boolean =>
     serving(serviceId).some((task) => targetState(task, 'tcp', port) === 'open')
 
-  const members = all.filter((it) => wantsTasks(catalog, it))
+  const members = all.filter((it) => shouldServeNow(catalog, it))
   const [first, ...others] = members
   return first === undefined || members.some(accepts) ? null : [first, ...others]
 }
@@ -187,7 +188,7 @@ function formerPortOf({ serving }: RouteTargets, [member]: ClosedMembers): numbe
 }
 
 /** Whether a member should have a task that takes requests now. */
-function wantsTasks(catalog: CatalogReader, { serviceId, isIdle }: UpstreamMember): boolean {
+function shouldServeNow(catalog: CatalogReader, { serviceId, isIdle }: UpstreamMember): boolean {
   const service = serviceById(catalog, serviceId)
   if (service === undefined || isIdle || service.mesh.isStopped) return false
   return (

@@ -12,6 +12,7 @@ import {
   type Observed,
   type TaskRecord,
 } from '#model/observed.ts'
+import { hasReplicas } from '#model/service-mode.ts'
 import { isPortOpen, portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { servingById, type ServiceView } from '#model/service.ts'
 import { isLingering, taskById, tasksOfService } from '#model/task.ts'
@@ -195,7 +196,7 @@ export function controlOf(
  * does not wake.
  */
 export const maySleep = ({ mesh, mode }: ServiceView): boolean =>
-  mesh.traffic.sleep !== null && mode.kind === 'replicated' && mode.replicas > 0
+  mesh.traffic.sleep !== null && hasReplicas(mode)
 
 /** Whether a task's service has a task that takes traffic on another live node. */
 export function isServedElsewhere({ catalog, observed }: ClusterView, taskId: string): boolean {

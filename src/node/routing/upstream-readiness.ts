@@ -1,5 +1,6 @@
 // Whether an upstream has a task that accepts, and if not, whether its clients should wait for one.
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { hasReplicas } from '#model/service-mode.ts'
 import { servingById } from '#model/service.ts'
 import { hasEnded, isUnstarted, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
 import type { UpstreamReadiness } from '#wire/tables/route-table.ts'
@@ -25,7 +26,7 @@ export function readinessOf(
   if (isOpen) return { readiness: ready }
 
   const { view } = input
-  const wanted = serviceIds.filter((id) => shouldHaveTasks(view, id))
+  const wanted = serviceIds.filter((id) => expectsEndpoints(view, id))
   if (wanted.length === 0) return { readiness: { state: 'stopped' } }
 
   // A worker does not see a task that has no node yet, so no node looks at such tasks.
@@ -46,9 +47,9 @@ export function readinessOf(
   return { readiness: { state: 'starting', generation } }
 }
 
-function shouldHaveTasks({ catalog }: ClusterView, serviceId: string): boolean {
+function expectsEndpoints({ catalog }: ClusterView, serviceId: string): boolean {
   const mode = servingById(catalog, serviceId)?.mode
-  return mode?.kind === 'global' || (mode?.kind === 'replicated' && mode.replicas > 0)
+  return mode !== undefined && (mode.kind === 'global' || hasReplicas(mode))
 }
 
 /**
