@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { orNull } from '#mesh/base/mesh-error.ts'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import type { SshAddress } from './daemon-address.ts'
 
 /** How long an unused connection stays. `ufw limit` counts the logins of 30 s. */
@@ -83,4 +84,4 @@ export async function renewLogin(address: SshAddress): Promise<void> {
 
 /** Returns the command that runs `script` in `sh`, whichever shell the login has. */
 export const shellCommand = (script: string, ...args: readonly string[]): string =>
-  `sh -ec ${[script, 'sh', ...args].map((word) => `'${word.replaceAll("'", "'\\''")}'`).join(' ')}`
+  `sh -ec ${[script, 'sh', ...args].map(quoteShellWord).join(' ')}`

@@ -1,5 +1,9 @@
-// Splits a command string as Docker's CLI does for `--entrypoint` and for the `command` of a stack
-// file: with quotes, backslashes and comments, but without expansions or operators.
+// Quotes words for a shell, and splits a command string as Docker's CLI does for `--entrypoint` and for
+// the `command` of a stack file: with quotes, backslashes and comments, but without expansions or operators.
+
+/** Quotes an argument for a POSIX shell, if it needs that. */
+export const quoteShellWord = (word: string): string =>
+  /^[\w@./:=,+-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`
 
 /** The words of a command string. */
 export interface ShellWords {

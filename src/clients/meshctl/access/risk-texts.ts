@@ -1,5 +1,6 @@
 // Words the risks that `--accept` takes, for every command that has that flag.
 import { oneLine } from '#mesh/base/mesh-error.ts'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 
 /** A possible loss, which stops a command unless the operator accepts its id. */
@@ -29,7 +30,4 @@ export function refusalFor(
 
 /** Returns the flags that accept risks, quoted for a shell. */
 export const acceptFlagsOf = (ids: readonly string[]): string =>
-  [...new Set(ids)].map((id) => `--accept ${quoted(id)}`).join(' ')
-
-const quoted = (word: string): string =>
-  /^[\w:./@,+=-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`
+  [...new Set(ids)].map((id) => `--accept ${quoteShellWord(id)}`).join(' ')

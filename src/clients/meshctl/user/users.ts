@@ -3,6 +3,7 @@ import { existsSync, mkdirSync, rmdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { formatHostPort, parseHostPort } from '#mesh/base/host-port.ts'
 import { generateKeys, newKeyTypes } from '#mesh/identity/key-types.ts'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import type { CreatedUser } from '#model/responses/extensions.ts'
 import { parseGoDuration, humanDuration } from '#model/formats/units.ts'
 import type { UserRole } from '#model/cluster/user.ts'
@@ -94,10 +95,6 @@ async function warnOfFirewalls(session: Session, port: number): Promise<void> {
   }
 }
 
-/** Quotes a word for a POSIX shell, if it needs that. */
-const quoted = (text: string): string =>
-  /^[\w@./:=,-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
-
 function instructions(
   { Name, Role, ExpiresAt, Managers, Earlier }: CreatedUser,
   directory: string,
@@ -118,10 +115,10 @@ function instructions(
 ${earlier.join('')}Give the folder ${directory} to the user, and keep no copy: it holds the private key.
 To connect with meshctl or with docker:
 
-    meshctl context create ${context} --tls-dir ${[directory, ...endpoints].map(quoted).join(' ')}
+    meshctl context create ${context} --tls-dir ${[directory, ...endpoints].map(quoteShellWord).join(' ')}
     meshctl context use ${context}
 
-    docker context create ${context} --docker ${quoted([`host=${endpoints[0]}`, ...files].join(','))}
+    docker context create ${context} --docker ${quoteShellWord([`host=${endpoints[0]}`, ...files].join(','))}
     docker context use ${context}
 `
 }

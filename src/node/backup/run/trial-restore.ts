@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
 import { backupFault, interruption, soundsUnreachable } from '../restic-errors.ts'
@@ -107,7 +108,7 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
   const check = restored[0]?.check
   if (check === undefined) return
   const mounts = restored.map(({ folder, check: { Target } }) => ({ Source: folder, Target }))
-  const input = `exec <'${check.Target.replaceAll("'", String.raw`'\''`)}/dump'\n`
+  const input = `exec <${quoteShellWord(`${check.Target}/dump`)}\n`
   const Command = check.IsDump ? input + check.Command : check.Command
   using limit = stepDeadline(context, maxCheckMs, 'mesh.backup.verify')
   const [code, line] = await requireEngine(context).check(
