@@ -3,7 +3,7 @@
 
 /** Quotes an argument for a POSIX shell, if it needs that. */
 export const quoteShellWord = (word: string): string =>
-  /^[\w@./:=,+-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`
+  /^(?!=)[\w@./:=,+-]+$/.test(word) ? word : `'${word.replaceAll("'", String.raw`'\''`)}'`
 
 /** The words of a command string. */
 export interface ShellWords {
