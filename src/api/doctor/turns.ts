@@ -1,4 +1,5 @@
 // The nodes of a large cluster take turns in their probes.
+import pMap from 'p-map'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { shuffled, type Random } from '#mesh/base/random.ts'
@@ -35,14 +36,11 @@ export async function askInTurns<Outcome>(
   ask: (node: NodeId) => Promise<Outcome>,
 ): Promise<Map<NodeId, Outcome>> {
   const outcomes = new Map<NodeId, Outcome>()
-  const waiting = nodes.values()
   const deadlineMs = clock.monotonicMs() + lastTurnMs
-  const askWaiting = async (): Promise<void> => {
-    for (const node of waiting) {
-      if (clock.monotonicMs() < deadlineMs) outcomes.set(node, await ask(node))
-    }
+  const takeTurn = async (node: NodeId): Promise<void> => {
+    if (clock.monotonicMs() < deadlineMs) outcomes.set(node, await ask(node))
   }
 
-  await Promise.all(Array.from({ length: maxProbingNodes }, askWaiting))
+  await pMap(nodes, takeTurn, { concurrency: maxProbingNodes })
   return outcomes
 }

@@ -1,4 +1,5 @@
 // Reads how many processes the kernel's OOM killer has killed. The counters need Linux 4.13.
+import { containerCgroupOf } from '#platform/kernel/cgroups.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 
 /** The kernel's counters of OOM kills. A counter is null if it cannot be read. */
@@ -14,13 +15,9 @@ export const kernelOomCounters = (root = ''): OomCounters => ({
   ofMachine: () => readKills(`${root}/proc/vmstat`),
   ofContainer(pid, containerId) {
     const cgroups = readProcFile(`${root}/proc/${pid}/cgroup`) ?? ''
-    // The process may be in a cgroup below that of its container.
-    const pathOf = (controller: string): string | undefined =>
-      new RegExp(`^\\d+:${controller}:(.*${containerId}[^/\\n]*)`, 'm').exec(cgroups)?.[1]
-
-    const legacy = pathOf('memory')
+    const legacy = containerCgroupOf(cgroups, 'memory', containerId)
     if (legacy) return () => readKills(`${root}/sys/fs/cgroup/memory${legacy}/memory.oom_control`)
-    const unified = pathOf('')
+    const unified = containerCgroupOf(cgroups, '', containerId)
     return () => (unified ? readKills(`${root}/sys/fs/cgroup${unified}/memory.events`) : null)
   },
 })

@@ -4,6 +4,7 @@ import { readdir, readFile, readlink } from 'node:fs/promises'
 import { isIP } from 'node:net'
 import { isAbsolute } from 'node:path'
 import { parseArgs } from 'node:util'
+import pMap, { pMapSkip } from 'p-map'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { formatProblem } from '#mesh/base/mesh-error.ts'
 import { rootlessEngine } from '#model/diagnosis/report.ts'
@@ -139,17 +140,12 @@ async function startTimeOf(pid: string): Promise<string | null> {
 
 async function findDockerds(): Promise<DockerdProcess[]> {
   const pids = (await readdir('/proc').catch(() => [])).filter((name) => /^\d+$/.test(name))
-  const found: DockerdProcess[] = []
-  const remaining = pids.values()
-  const search = async (): Promise<void> => {
-    for (const pid of remaining) {
-      const startTime = await startTimeOf(pid)
-      if (startTime !== null && (await isHostProcess(pid))) {
-        found.push({ pid, startTime, settings: await settingsOf(pid) })
-      }
-    }
+  const inspect = async (pid: string): Promise<DockerdProcess | typeof pMapSkip> => {
+    const startTime = await startTimeOf(pid)
+    if (startTime === null || !(await isHostProcess(pid))) return pMapSkip
+    return { pid, startTime, settings: await settingsOf(pid) }
   }
-  await Promise.all(Array.from({ length: maxConcurrentReads }, search))
+  const found = await pMap(pids, inspect, { concurrency: maxConcurrentReads })
   return found.sort((left, right) => Number(left.startTime) - Number(right.startTime))
 }
 

@@ -1,4 +1,5 @@
 // Finds the veth behind each container on a network with checked sources, and behind each orphan.
+import pMap from 'p-map'
 import { orNull, withRemedy } from '#mesh/base/mesh-error.ts'
 import { bridgeDevice } from '#model/network.ts'
 import { hostRemedies } from '#model/remedies.ts'
@@ -58,15 +59,11 @@ export class VethBindings {
     const wanted = members.filter((member) => checked.has(member.overlayId) || orphans.has(member))
 
     const found = new Map<string, readonly string[]>()
-    const queue = wanted.values()
-    const work = async (): Promise<void> => {
-      for (const member of queue) {
-        const veths =
-          this.#known.get(member.endpointId) ?? (await this.#find(member).catch(() => []))
-        if (veths.length > 0) found.set(member.endpointId, veths)
-      }
+    const lookUp = async (member: BridgeMember): Promise<void> => {
+      const veths = this.#known.get(member.endpointId) ?? (await this.#find(member).catch(() => []))
+      if (veths.length > 0) found.set(member.endpointId, veths)
     }
-    await Promise.all(Array.from({ length: maxConcurrentLookups }, work))
+    await pMap(wanted, lookUp, { concurrency: maxConcurrentLookups })
     this.#known = found
     this.isPending = found.size < wanted.length && this.#canEnter && this.#seesProcesses !== false
 

@@ -3,7 +3,8 @@ import { rounded } from '#model/stats/load.ts'
 import type { MachineMemory } from '#model/stats/overload.ts'
 import type { NamedUsage, NodeStats, UsageStats } from '#model/stats/stats-api.ts'
 import { sumUsage } from '#model/stats/usage-history.ts'
-import type { MachineCpu, UsageCounters } from './usage-counters.ts'
+import type { UsageCounters } from '#platform/kernel/counters.ts'
+import type { MachineCpu } from './usage-counters.ts'
 
 const shortIdLength = 12
 

@@ -1,16 +1,17 @@
+import pMap from 'p-map'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import type { ClusterView, TaskRecord } from '#model/observed.ts'
 import type { MachineMemory } from '#model/stats/overload.ts'
-import { Cgroups, type SharedLimit } from './cgroups.ts'
+import { Cgroups, type SharedLimit } from '#platform/kernel/cgroups.ts'
+import type { UsageCounters } from '#platform/kernel/counters.ts'
 import {
   parseEngineStats,
   readMachineCpu,
   readMachineMemory,
   readSessions,
   visitInBatches,
-  type UsageCounters,
 } from './usage-counters.ts'
 import { usageBetween, type NodeUsage, type CounterSample } from './usage-sample.ts'
 
@@ -202,12 +203,11 @@ export class UsageSampler {
     const { clock } = this.#deps
     const records = this.#records().filter(([task, it]) => isRunning(it) && !tasks.has(task))
     const deadlineMs = clock.monotonicMs() + maxEngineMs
-    while (records.length > 0 && clock.monotonicMs() < deadlineMs) {
-      const requests = records.splice(0, maxEngineRequests).map(async ([task, { containerId }]) => {
-        this.#add(tasks, task, parseEngineStats(await this.#engine?.stats(containerId)))
-      })
-      await Promise.all(requests)
+    const ask = async ([task, { containerId }]: (typeof records)[number]): Promise<void> => {
+      if (clock.monotonicMs() >= deadlineMs) return
+      this.#add(tasks, task, parseEngineStats(await this.#engine?.stats(containerId)))
     }
+    await pMap(records, ask, { concurrency: maxEngineRequests })
   }
 }
 

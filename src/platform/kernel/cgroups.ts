@@ -2,7 +2,7 @@
 // when the machine is short of memory.
 import { readdirSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { checked, fieldOf, read, residentBytesOf, type UsageCounters } from './usage-counters.ts'
+import { checked, fieldOf, read, residentBytesOf, type UsageCounters } from './counters.ts'
 
 /**
  * Where Docker puts containers and builds by default, with its drivers `cgroupfs` and `systemd`. A
@@ -87,12 +87,14 @@ export class Cgroups {
    * @returns Whether that has added a parent. False also if the daemon does not see the process.
    */
   addParentOf(pid: number, containerId: string): boolean {
-    const membership = membershipOf(read(`${this.#root}/proc/${pid}/cgroup`), this.#version.cpu)
-    // The process may be in a cgroup below that of its container, as systemd in a container is.
-    const segments = membership?.path.split('/') ?? []
-    const depth = segments.findIndex((segment) => segment.includes(containerId))
-    const parent = segments.slice(0, depth).join('/')
-    if (depth < 1 || this.#parents.has(parent) || this.#parents.size >= maxParents) return false
+    const path = containerCgroupOf(
+      read(`${this.#root}/proc/${pid}/cgroup`),
+      this.#version.cpu,
+      containerId,
+    )
+    if (path === null) return false
+    const parent = path.slice(0, path.lastIndexOf('/'))
+    if (this.#parents.has(parent) || this.#parents.size >= maxParents) return false
     this.#parents.add(parent)
     return true
   }
@@ -148,6 +150,18 @@ export class Cgroups {
 export interface SharedLimit {
   readonly path: string
   readonly bytes: number
+}
+
+/** Returns the path of a container's cgroup for a controller, from `/proc/PID/cgroup` of one of its processes. */
+export function containerCgroupOf(
+  text: string,
+  controller: string,
+  containerId: string,
+): string | null {
+  // The process may be in a cgroup below that of its container, as systemd in a container is.
+  const segments = membershipOf(text, controller)?.path.split('/') ?? []
+  const depth = segments.findIndex((segment) => segment.includes(containerId))
+  return depth < 1 ? null : segments.slice(0, depth + 1).join('/')
 }
 
 /** Returns the line of `/proc/PID/cgroup` for a controller. Version 2 has the controller `''`. */

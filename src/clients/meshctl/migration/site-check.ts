@@ -1,4 +1,5 @@
 // Asks the sites before and after a switch, and judges the switch by their answers.
+import pMap from 'p-map'
 import { countOf } from '#model/formats/words.ts'
 import type { SiteAnswer } from '#model/diagnosis/site-answer.ts'
 import { formatTable } from '../output/format.ts'
@@ -406,13 +407,5 @@ const mayAwaitProxy = ({ before, after }: SiteComparison): boolean =>
 const describeFailure = ({ site, before, after, verdict }: SiteComparison): string =>
   `${describeSite(site)} ${verdictTexts[verdict]} (before: ${describeAnswer(before)}; after: ${describeAnswer(after)})`
 
-async function inParallel<T>(
-  items: readonly T[],
-  visit: (item: T) => Promise<void>,
-): Promise<void> {
-  const queue = items.values()
-  const work = async (): Promise<void> => {
-    for (const item of queue) await visit(item)
-  }
-  await Promise.all(Array.from({ length: maxParallelProbes }, work))
-}
+const inParallel = <T>(items: readonly T[], visit: (item: T) => Promise<void>): Promise<unknown> =>
+  pMap(items, visit, { concurrency: maxParallelProbes })

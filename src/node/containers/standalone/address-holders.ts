@@ -1,5 +1,6 @@
 // Finds the process and the veth device behind each container's address, for the ingress to check.
 import type { ContainerInspectInfo } from 'dockerode'
+import pMap from 'p-map'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import {
   maxHolderLinks,
@@ -51,24 +52,24 @@ export class AddressHolders {
    */
   async addTo(listed: Records): Promise<{ records: Records; isComplete: boolean }> {
     const records = new Map(listed)
-    const queue = listed.entries()
     let isComplete = true
-    const work = async (): Promise<void> => {
-      for (const [id, { address, ...rest }] of queue) {
-        if (address === undefined) continue
-        const holder =
-          this.#known(id, address) ??
-          (await this.#find(id, address, rest.isOnHostNetwork).catch(() => null))
-        if (holder === null || holder === 'gone') records.set(id, { ...rest, isReady: false })
-        else if (holder !== 'hidden') records.set(id, { ...rest, address, holder })
-        if (holder !== null) continue
+    const lookUp = async ([id, { address, ...rest }]: [
+      string,
+      EdgeContainerRecord,
+    ]): Promise<void> => {
+      if (address === undefined) return
+      const holder =
+        this.#known(id, address) ??
+        (await this.#find(id, address, rest.isOnHostNetwork).catch(() => null))
+      if (holder === null || holder === 'gone') records.set(id, { ...rest, isReady: false })
+      else if (holder !== 'hidden') records.set(id, { ...rest, address, holder })
+      if (holder !== null) return
 
-        // Only an engine that responds shows that the fault is this container's.
-        isComplete = false
-        await this.#calls.listNetworks()
-      }
+      // Only an engine that responds shows that the fault is this container's.
+      isComplete = false
+      await this.#calls.listNetworks()
     }
-    await Promise.all(Array.from({ length: maxConcurrentLookups }, work))
+    await pMap(listed, lookUp, { concurrency: maxConcurrentLookups })
 
     this.#last = records
     for (const id of this.aliases.keys()) if (!records.has(id)) this.aliases.delete(id)

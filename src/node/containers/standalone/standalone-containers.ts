@@ -2,6 +2,7 @@
 import { Resolver } from 'node:dns'
 import { join } from 'node:path'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import pMap from 'p-map'
 import { sleep } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
@@ -168,10 +169,9 @@ export class StandaloneContainers implements Disposable {
     const changed = containers.filter(isUnreported)
     // An update can fail, and is then repeated.
     if (changed.length > 0) this.#resync.reset()
-    for (let at = 0; at < changed.length; at += maxConcurrentInspections) {
-      const batch = changed.slice(at, at + maxConcurrentInspections)
-      await Promise.allSettled(batch.map((container) => this.#update(container, bridges)))
-    }
+    await pMap(changed, (container) => this.#update(container, bridges).catch(() => {}), {
+      concurrency: maxConcurrentInspections,
+    })
     if (!changed.some(isUnreported)) this.#reported.resolve()
   }
 
