@@ -1,13 +1,13 @@
 // The `mesh.backup` labels of a service, which apply to its kept volumes and its included mounts.
-import { cleanPath } from '../formats/posix-path.ts'
 import {
   explainMalformed,
   oneOf,
-  parseList,
+  mountTargets,
   readerOf,
   trueOrFalse,
   type LabelRows,
   type LabelValues,
+  type MountTargets,
   type ValueParser,
 } from './label-row.ts'
 import { cronPattern, timeZoneName } from './schedule-labels.ts'
@@ -30,7 +30,9 @@ export interface BackupSettings {
   readonly timeZone: string | null
   readonly targets: readonly string[] | null
   /** The targets of the mounts whose files are backed up, in the form of `cleanPath`. */
-  readonly include: 'all' | readonly string[]
+  readonly include: MountTargets
+  /** The targets of the mounts that are in no backup. It wins over `include`. */
+  readonly exclude: MountTargets
   readonly keep: KeepPolicy
   readonly method: BackupMethod
   readonly dump: string | null
@@ -83,8 +85,13 @@ const rows = {
     section,
     description:
       'Also backs up these bind mounts, and these volumes of a global service or of several replicas. Each node with a task backs up its own data.',
-    values: 'all, or mount targets such as /data,/uploads',
-    parse: (text) => (text === 'all' ? text : (parseList(text, /^\//)?.map(cleanPath) ?? null)),
+    ...mountTargets('/data,/uploads'),
+  },
+  'mesh.backup.exclude': {
+    section,
+    description:
+      'Mounts that keep their task on its node, but are not backed up, such as a media library.',
+    ...mountTargets('/media,/downloads'),
   },
   'mesh.backup.keep': {
     section,
@@ -140,6 +147,7 @@ export function backupSettingsOf(labels: LabelValues): BackupSettings {
     timeZone: read(labels, 'mesh.backup.timezone'),
     targets: read(labels, 'mesh.backup.target'),
     include: read(labels, 'mesh.backup.include') ?? [],
+    exclude: read(labels, 'mesh.backup.exclude') ?? [],
     keep: read(labels, 'mesh.backup.keep') ?? defaultKeep,
     method: read(labels, 'mesh.backup.method') ?? 'pause',
     dump: read(labels, 'mesh.backup.dump'),

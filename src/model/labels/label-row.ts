@@ -1,4 +1,5 @@
 // The row that describes one `mesh.*` label, and the kinds of value that several labels share.
+import { cleanPath } from '../formats/posix-path.ts'
 import { parseGoDuration } from '../formats/units.ts'
 
 /** The labels of a service. */
@@ -115,3 +116,16 @@ export const positiveCount = {
   parse: (text: string): number | null =>
     /^[1-9]\d{0,6}$/.test(text) && Number(text) <= maxCount ? Number(text) : null,
 }
+
+/** Some mounts of a service, by their targets in the form of `cleanPath`. */
+export type MountTargets = 'all' | readonly string[]
+
+/** Returns the parser of a label that selects mounts. */
+export const mountTargets = (example: string): ValueParser<MountTargets> => ({
+  values: `all, or mount targets such as ${example}`,
+  parse: (text) => (text === 'all' ? text : (parseList(text, /^\//)?.map(cleanPath) ?? null)),
+})
+
+/** Whether the value of such a label selects the mount at `target`. */
+export const selectsMount = (targets: MountTargets | null, target: string): boolean =>
+  targets === 'all' || targets?.includes(cleanPath(target)) === true

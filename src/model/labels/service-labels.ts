@@ -4,6 +4,8 @@ import { sanitizePathLabel, separatorsLabel, shareLabel } from '../edge/ownershi
 import { callersLabel, callersRow, type CallerName } from './callers-label.ts'
 import { httpLabel, httpRow } from './http-label.ts'
 import {
+  mountTargets,
+  type MountTargets,
   oneOf,
   parseDuration,
   parseList,
@@ -57,7 +59,8 @@ interface ServiceLabelValues {
   readonly 'mesh.route.share-with': readonly string[]
   readonly 'mesh.route.escaped-separators': 'allow' | 'refuse'
   readonly 'mesh.route.sanitize-path': boolean
-  readonly 'mesh.volume.cache': 'all' | readonly string[]
+  readonly 'mesh.volume.cache': MountTargets
+  readonly 'mesh.volume.shared': MountTargets
   readonly 'mesh.volume.on-drain': 'move' | 'stay'
   readonly 'mesh.stopped': boolean
 }
@@ -157,11 +160,13 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
     section: 'Volumes',
     description:
       'Mounts whose data you can afford to lose. They do not tie the task to a node, and are not backed up.',
-    values: 'all, or mount targets such as /cache,/tmp/build',
-    parse: (text) =>
-      text === 'all'
-        ? text
-        : (parseList(text, /^\//)?.map((target) => target.replace(/(?<=.)\/$/, '')) ?? null),
+    ...mountTargets('/cache,/tmp/build'),
+  },
+  'mesh.volume.shared': {
+    section: 'Volumes',
+    description:
+      'Mounts whose data every node has, as with Syncthing or DRBD. They do not tie the task to a node. A network file system needs no label.',
+    ...mountTargets('/data,/uploads'),
   },
   [onDrainLabel]: {
     section: 'Volumes',

@@ -59,7 +59,9 @@ export const hasStickySessions = ({ labels, mesh }: ServiceView): boolean =>
 /** Returns why the tasks of a service cannot be moved start-first, or null. */
 export function findMoveObstacle(service: ServiceView): Required<Cause> | null {
   const { Spec } = service.body
-  const mount = classifyMounts(Spec).find((one) => writesData(one) || one.class === 'bind')
+  const mount = classifyMounts(Spec).find(
+    (one) => writesData(one) || (one.isBind && one.class !== 'disposable'),
+  )
   if (mount !== undefined) {
     const why = `its tasks have ${mount.source} of their node mounted`
     return { why, hint: 'a volume moves with `meshctl volume move`' }
@@ -118,7 +120,7 @@ const needsRequests: Rule = ({ labels, mesh }) => {
 }
 
 const needsNoWrittenVolume: Rule = (service) => {
-  const volume = writtenMountsOf(service).find((mount) => mount.class !== 'bind')
+  const volume = writtenMountsOf(service).find((mount) => !mount.isBind)
   if (volume === undefined) return null
   return {
     why: `both versions would write to the volume ${volume.source} at once`,

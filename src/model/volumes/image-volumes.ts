@@ -1,6 +1,6 @@
 // The folders that an image declares with `VOLUME`, and that its service does not mount. The engine gives
 // each task an anonymous volume there, so the next task starts without the files.
-import { cleanPath } from '../formats/posix-path.ts'
+import { selectsMount } from '../labels/label-row.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { namespaceLabel } from '../service.ts'
 
@@ -8,8 +8,7 @@ type ServiceLabels = Readonly<Record<string, string>>
 
 /** Whether `mesh.volume.cache` says that the files at a path may be lost. */
 export function isCachePath(labels: ServiceLabels, path: string): boolean {
-  const cached = readLabel(labels, 'mesh.volume.cache') ?? []
-  return cached === 'all' || cached.map(cleanPath).includes(cleanPath(path))
+  return selectsMount(readLabel(labels, 'mesh.volume.cache'), path)
 }
 
 /** Words how to keep the files at `path`, or how to say that they may be lost. */

@@ -2,6 +2,9 @@
 import type { Mount } from '../container-spec.ts'
 import { expandTemplate, type TemplateContext } from '../container-template.ts'
 import type { ServiceSpec } from '../docker.ts'
+import { cleanPath } from '../formats/posix-path.ts'
+import { backupSettingsOf } from '../labels/backup-labels.ts'
+import { selectsMount } from '../labels/label-row.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import { visibleSlot } from '../jobs/job.ts'
 import type { ServiceView } from '../service.ts'
@@ -15,7 +18,7 @@ import type { TaskView } from '../task.ts'
  * - `replicated`: one local name in several replicas. Each node has a copy of its own. If the
  *   service got a home while it had one replica, that replica stays there.
  * - `per-node`: a local volume of a global service, or one whose name depends on the node.
- * - `shared`: a network file system, or another driver.
+ * - `shared`: a network file system, another driver, or listed in `mesh.volume.shared`.
  * - `bind`: a path of the node.
  * - `disposable`: anonymous, named after the task, tmpfs, or listed in `mesh.volume.cache`.
  */
@@ -28,6 +31,10 @@ export interface ClassifiedMount {
   readonly source: string
   readonly target: string
   readonly isWritable: boolean
+  /** Whether it is a bind mount, so that `source` is a path of the node. */
+  readonly isBind: boolean
+  /** Whether `mesh.backup.exclude` or `mesh.backup=none` keeps it out of backups and restore points. */
+  readonly isExcluded: boolean
   /** Whether the source depends on the task's slot, so that each slot has its own. */
   readonly isPerSlot: boolean
   /** The `device` option of a local volume, such as the directory of `o=bind`. */
@@ -49,24 +56,29 @@ export const maxVolumeNameLength = 240
  * @param serviceId - Needed only for a name with `{{.Service.ID}}`.
  */
 export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): ClassifiedMount[] {
-  const cached = readLabel(spec.Labels, 'mesh.volume.cache') ?? []
+  const cached = readLabel(spec.Labels, 'mesh.volume.cache')
+  const shared = readLabel(spec.Labels, 'mesh.volume.shared')
+  const backup = backupSettingsOf(spec.Labels ?? {})
   const Service = { ID: serviceId, Name: spec.Name, Labels: spec.Labels ?? {} }
   const expand = (text: string) => expandSource(text, Service, isGlobal(spec.Mode) ? null : slot)
   return (spec.TaskTemplate.ContainerSpec?.Mounts ?? []).map((mount) => {
     const { text, scope } = expand(mount.Source ?? '')
     const storage = storageOf(mount)
-    const isCached = cached === 'all' || cached.includes(mount.Target.replace(/(?<=.)\/$/, ''))
+    const isCached = selectsMount(cached, mount.Target)
     // The engine rejects the task, as in Swarm. With a home, it would wait for ever instead.
     const isInvalid = storage === 'local' && scope !== 'node' && !volumeNamePattern.test(text)
     const isDisposable = isCached || isInvalid || text === '' || scope === 'task'
     const local = text.length > maxVolumeNameLength ? 'per-node' : localClassOf(spec, scope)
-    const lastingClass = storage === 'local' ? local : storage
+    const isShared = storage !== 'disposable' && selectsMount(shared, mount.Target)
+    const lastingClass = isShared ? 'shared' : storage === 'local' ? local : storage
     const device = mount.VolumeOptions?.DriverConfig?.Options?.['device']
     return {
       class: isDisposable ? 'disposable' : lastingClass,
       source: text,
       target: mount.Target,
       isWritable: mount.ReadOnly !== true,
+      isBind: storage === 'bind',
+      isExcluded: backup.isOff || selectsMount(backup.exclude, mount.Target),
       isPerSlot: scope === 'slot',
       ...(storage === 'local' && device && { device: expand(device).text }),
     }
@@ -85,11 +97,21 @@ export const classifyTaskMounts = (task: TaskView, service: ServiceView): Classi
  * Whether a mount's source looks like the path of a socket. A socket, such as Docker's, is usually
  * mounted writable, but holds no data.
  */
-const isSocket = (source: string): boolean => /^\/.*\.sock(?:et)?$/.test(source)
+export const isSocket = (source: string): boolean => /^\/.*\.sock(?:et)?$/.test(source)
 
-/** Whether two tasks with this mount could damage each other's data. */
+const systemFolders =
+  /^\/(?:$|(?:bin|boot|dev|etc|lib|proc|run|sys|usr|var\/(?:lib\/docker|log|run))(?:\/|$))/
+
+/** Whether a path of a node can hold a service's data: it is no socket, and no part of the system. */
+export const isDataPath = (path: string): boolean =>
+  !isSocket(path) && !systemFolders.test(cleanPath(path))
+
+/**
+ * Whether a mount is data: the service writes to it, and expects to find that again. Two tasks with
+ * such a mount could damage each other's data.
+ */
 export const writesData = (mount: ClassifiedMount): boolean =>
-  mount.isWritable && mount.class !== 'disposable' && !isSocket(mount.source)
+  mount.isWritable && mount.class !== 'disposable' && isDataPath(mount.source)
 
 /** The volumes and paths to which a container with these expanded mounts can write. */
 export const writtenSourcesOf = (mounts: readonly Mount[]): string[] =>

@@ -9,6 +9,7 @@ import {
 } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { backupLabel, backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { selectsMount } from '#model/labels/label-row.ts'
 import type { SkippedMount } from '#model/responses/backups.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
@@ -23,12 +24,12 @@ type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
  * Lists the writable mounts that no backup holds and no label excludes, each with a reason and a
  * remedy.
  *
- * @param hasTarget - Whether a backup target exists; by default, the catalog says. Without a
+ * @param canBackUp - Whether a backup target exists; by default, the catalog says. Without a
  *   target, every such mount is listed.
  */
 export function skippedMountsOf(
   catalog: CatalogReader,
-  hasTarget: boolean = backupTargetsOf(catalog).length > 0,
+  canBackUp: boolean = backupTargetsOf(catalog).length > 0,
 ): SkippedMount[] {
   const noTarget = {
     Reason: 'there is no backup target',
@@ -40,7 +41,7 @@ export function skippedMountsOf(
       const cause =
         explainGap(catalog, service, mount) ??
         explainOtherDump({ service, mount }, shared) ??
-        (hasTarget ? null : noTarget)
+        (canBackUp ? null : noTarget)
       if (cause === null) return []
       return { Service: service.name, Mount: mount.source || mount.target, ...cause }
     }),
@@ -57,7 +58,9 @@ const howToExclude = (target: string): string =>
   `if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=none for the whole service`
 
 const isExcluded = ({ labels }: ServiceView, target: string): boolean =>
-  backupSettingsOf(labels).isOff || isCachePath(labels, target)
+  backupSettingsOf(labels).isOff ||
+  selectsMount(backupSettingsOf(labels).exclude, target) ||
+  isCachePath(labels, target)
 
 /**
  * Lists the paths at which a service's image declares a `VOLUME`, as the nodes have reported for

@@ -134,7 +134,7 @@ export function decidingUsers(users: readonly VolumeUse[]): readonly VolumeUse[]
  */
 function mergeLabels(users: readonly VolumeUse[]): Labels {
   const wanting = decidingUsers(users).filter(
-    ({ service, mount }) => !backupSettingsOf(service.labels).isOff && mount.class !== 'disposable',
+    ({ mount }) => !mount.isExcluded && mount.class !== 'disposable',
   )
   if (wanting.length === 0) return { [backupLabel]: 'none' }
   const entries = wanting.toReversed().flatMap(({ service }) => Object.entries(service.labels))

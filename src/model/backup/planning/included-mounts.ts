@@ -14,7 +14,7 @@ import {
   classifyMounts,
   classifyTaskMounts,
   volumeNamePattern,
-  writesData,
+  isSocket,
   type ClassifiedMount,
 } from '../../volumes/mounts.ts'
 import { mountsOfSlots, type VolumeUse } from '../../volumes/users.ts'
@@ -43,15 +43,18 @@ export interface IncludedMount {
 
 /** Whether `mesh.backup.include` names a mount of its service. `all` names those that need it. */
 export function isIncluded({ service, mount }: VolumeUse): boolean {
-  const { include, isOff } = backupSettingsOf(service.labels)
-  if (isOff) return false
+  if (mount.isExcluded) return false
+  const { include } = backupSettingsOf(service.labels)
   return include === 'all' ? needsInclusion(mount) : include.includes(cleanPath(mount.target))
 }
 
 /** Whether a mount is backed up only if `mesh.backup.include` names it. */
 export const needsInclusion = (mount: ClassifiedMount): boolean =>
-  writesData(mount) &&
-  ['bind', 'per-node', 'replicated'].includes(mount.class) &&
+  mount.isWritable &&
+  !isSocket(mount.source) &&
+  (mount.isBind
+    ? mount.class !== 'disposable'
+    : ['per-node', 'replicated'].includes(mount.class)) &&
   !/^\/(?:dev|proc|sys|run|var\/run)(?:\/|$)/.test(cleanPath(mount.source))
 
 /** The included mounts of all slots of a service. A source that depends on the node is still a template. */
@@ -79,7 +82,7 @@ export function sourceOnNode(
   })
   if (expanded.kind !== 'text') return null
   const { text } = expanded
-  const isValid = mount.class === 'bind' ? text.startsWith('/') : volumeNamePattern.test(text)
+  const isValid = mount.isBind ? text.startsWith('/') : volumeNamePattern.test(text)
   return isValid ? cleanPath(text) : null
 }
 

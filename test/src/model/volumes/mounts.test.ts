@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { Mount } from '#model/container-spec.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
-import { classifyMounts } from '#model/volumes/mounts.ts'
+import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 
 function classify(mount: Partial<Mount>, spec: Partial<ServiceSpec> = {}): string {
   const Mounts = [{ Type: 'volume', Source: 'data', Target: '/data', ...mount } as const]
@@ -50,4 +50,28 @@ test('mesh.volume.cache names targets, or all', () => {
   ])
   const [problem] = parseMeshLabels({ 'mesh.volume.cache': 'data' }).problems
   assert.match(problem?.text ?? '', /must be all, or mount targets/)
+})
+
+function bind(Source: string, Labels: Record<string, string> = {}): ClassifiedMount {
+  const Mounts = [{ Type: 'bind', Source, Target: '/data' } as const]
+  const TaskTemplate = { ContainerSpec: { Image: 'db', Mounts } }
+  return classifyMounts({ Name: 'db', Labels, TaskTemplate })[0] as ClassifiedMount
+}
+
+test('a path is data unless it is a socket or a part of the system', () => {
+  const data = ['/srv', '/tmp', '/etcd', '/var/lib/app', '/var/logs', '/etc/../srv/app.db']
+  const system = ['/', '/etc', '/run/x', '//usr/', '/var/log/a', '/var/lib/docker', '/srv/a.sock']
+  assert.deepEqual(
+    [...data, ...system].filter((path) => writesData(bind(path))),
+    data,
+  )
+})
+
+test('shared and excluded mounts are still data, and a cache is not', () => {
+  const shared = bind('/srv', { 'mesh.volume.shared': '/data/' })
+  const excluded = bind('/srv', { 'mesh.backup.exclude': '/data' })
+  const cache = bind('/srv', { 'mesh.volume.cache': '/data' })
+  assert.deepEqual([shared, excluded, cache].map(writesData), [true, true, false])
+  assert.deepEqual([shared.class, shared.isExcluded, excluded.isExcluded], ['shared', false, true])
+  assert.equal(classify({}, { Labels: { 'mesh.volume.shared': 'all' } }), 'shared data')
 })
