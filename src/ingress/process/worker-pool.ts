@@ -21,7 +21,7 @@ import type {
 import { emptyTapReport, mergeTapReports, type TapPoll, type TapReport } from '#wire/tap.ts'
 import { DetourBroker, type DaemonAddresses } from '../detour/broker.ts'
 import type { DetourPort, Way } from '../detour/signal.ts'
-import type { AccessBatch } from '../http/exchange/access-log.ts'
+import type { AccessBatch } from '../proxy/access-log.ts'
 import { bindKey, type BindAddress, type BindChange } from '../listener/bind-address.ts'
 import { StatsAggregator } from '../stats/stats-aggregator.ts'
 import type { FromWorker, RoutesMessage, ToWorker } from './worker-message.ts'

@@ -6,9 +6,9 @@ import { ObjectPool } from '#platform/io/object-pool.ts'
 import { Permit } from '../../limits/permit.ts'
 import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
 import type { Listener } from '../../upstream/route-index.ts'
-import { Exchange } from '../exchange/exchange.ts'
-import type { HttpContext } from '../exchange/http-context.ts'
-import { streamIdleTimeoutMs, ticksPerTimeout } from '../exchange/timeouts.ts'
+import { Exchange } from '../../proxy/exchange.ts'
+import type { HttpContext } from '../../proxy/http-context.ts'
+import { streamIdleTimeoutMs, ticksPerTimeout } from '../../proxy/timeouts.ts'
 import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
 import {
   invalidHeadReplies,

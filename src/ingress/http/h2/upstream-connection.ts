@@ -1,5 +1,5 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
-import type { HttpContext } from '../exchange/http-context.ts'
+import type { HttpContext } from '../../proxy/http-context.ts'
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { clientPreface, errorCodes, settingIds } from './frame.ts'
 import { defaultHttp2Limits, type Http2Limits } from './limits.ts'

@@ -1,15 +1,20 @@
 import type { ByteStream, DialFailure } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
-import type { CancelDial } from '../../upstream/local-dialer.ts'
-import type { ClientAffinity } from '../message/client-affinity.ts'
-import { EdgeResponse, setCookieName } from '../message/edge-response.ts'
-import { plainBody, type BodyData, type BodyFormat, type ResponseHead } from '../message/message.ts'
+import type { CancelDial } from '../upstream/local-dialer.ts'
+import type { ClientAffinity } from '../http/message/client-affinity.ts'
+import { EdgeResponse, setCookieName } from '../http/message/edge-response.ts'
+import {
+  plainBody,
+  type BodyData,
+  type BodyFormat,
+  type ResponseHead,
+} from '../http/message/message.ts'
 import type {
   EncodedHead,
   ResponseHandler,
   StreamResetReason,
   UpstreamStream,
-} from '../message/streams.ts'
+} from '../http/message/streams.ts'
 import type { ConnectionPool } from './connection-pool.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'

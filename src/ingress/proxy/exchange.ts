@@ -5,30 +5,30 @@ import type { ByteStream, DialHandler } from '#platform/io/byte-stream.ts'
 import { loopLimits, type Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { unroutedId, type FailureKind } from '#wire/ingress-series.ts'
-import { Permit } from '../../limits/permit.ts'
-import type { WaitingDownload } from '../../limits/stalled-downloads.ts'
-import { isPageRequest, requestedBucket, withBucketCookie } from '../../router/canary-cookie.ts'
-import { EdgeFilter, type EdgeFilterHandler } from '../../router/edge-filter.ts'
-import { asleepReplyOf } from '../../router/ignored-requests.ts'
-import { phases, type RequestTrace } from '../../tap/request-trace.ts'
+import { Permit } from '../limits/permit.ts'
+import type { WaitingDownload } from '../limits/stalled-downloads.ts'
+import { isPageRequest, requestedBucket, withBucketCookie } from '../router/canary-cookie.ts'
+import { EdgeFilter, type EdgeFilterHandler } from '../router/edge-filter.ts'
+import { asleepReplyOf } from '../router/ignored-requests.ts'
+import { phases, type RequestTrace } from '../tap/request-trace.ts'
 import {
   Connector,
   showsClient,
   type ConnectFailure,
   type ConnectorHandler,
-} from '../../upstream/connector.ts'
-import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
-import type { RequestListener, Route } from '../../upstream/route-index.ts'
+} from '../upstream/connector.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { RequestListener, Route } from '../upstream/route-index.ts'
 import {
   BufferedRequest,
   hasBufferedBody,
   type BufferingDeps,
-} from '../buffering/buffered-request.ts'
-import { BufferedResponse } from '../buffering/buffered-response.ts'
-import type { SpoolFault } from '../buffering/spooled-body.ts'
-import { hasConnectionAuth } from '../message/client-affinity.ts'
-import type { EdgeRequest } from '../message/edge-request.ts'
-import { resolveClientAddress, type ForwardingInfo } from '../message/forwarding.ts'
+} from '../http/buffering/buffered-request.ts'
+import { BufferedResponse } from '../http/buffering/buffered-response.ts'
+import type { SpoolFault } from '../http/buffering/spooled-body.ts'
+import { hasConnectionAuth } from '../http/message/client-affinity.ts'
+import type { EdgeRequest } from '../http/message/edge-request.ts'
+import { resolveClientAddress, type ForwardingInfo } from '../http/message/forwarding.ts'
 import {
   connectFailureReplies,
   lateResponseOf,
@@ -39,7 +39,7 @@ import {
   resetDetails,
   type DirectResponse,
   type LocalReply,
-} from '../message/local-reply.ts'
+} from '../http/message/local-reply.ts'
 import {
   plainBody,
   type BodyData,
@@ -47,14 +47,14 @@ import {
   type BufferSlice,
   type RequestHead,
   type ResponseHead,
-} from '../message/message.ts'
+} from '../http/message/message.ts'
 import type {
   DownstreamStream,
   EncodedHead,
   ResponseHandler,
   StreamResetReason,
   UpstreamStream,
-} from '../message/streams.ts'
+} from '../http/message/streams.ts'
 import { AbandonedRequest } from './abandoned-request.ts'
 import { admitRequest, priorityOf } from './admission.ts'
 import { AssetRepeat, isAssetRequest, type AssetRepeatHandler } from './asset-repeat.ts'

@@ -1,8 +1,8 @@
 import type { DialFailure } from '#platform/io/byte-stream.ts'
-import { isDialTimeout } from '../../upstream/connect-timeout.ts'
-import type { ConnectFailure } from '../../upstream/connector.ts'
-import type { Upstream } from '../../upstream/route-index.ts'
-import type { DirectResponse, LocalReply } from '../message/local-reply.ts'
+import { isDialTimeout } from '../upstream/connect-timeout.ts'
+import type { ConnectFailure } from '../upstream/connector.ts'
+import type { Upstream } from '../upstream/route-index.ts'
+import type { DirectResponse, LocalReply } from '../http/message/local-reply.ts'
 import type { HttpDeps } from './http-context.ts'
 
 /** A dial that has failed. */

@@ -1,9 +1,9 @@
 // Reads from a response whether it counts for or against its version during a canary.
 import type { AttemptOutcome } from '#model/traffic/version-counter.ts'
-import { valueOf } from '../../router/field-value.ts'
-import type { CanaryAttempt } from '../../stats/canary-attempt.ts'
-import { ascii, latin1 } from '../message/char-classes.ts'
-import type { BodyData, RequestHead, ResponseHead } from '../message/message.ts'
+import { valueOf } from '../router/field-value.ts'
+import type { CanaryAttempt } from '../stats/canary-attempt.ts'
+import { ascii, latin1 } from '../http/message/char-classes.ts'
+import type { BodyData, RequestHead, ResponseHead } from '../http/message/message.ts'
 
 const contentTypeName = ascii('content-type')
 const grpcStatusName = ascii('grpc-status')

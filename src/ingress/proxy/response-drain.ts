@@ -2,8 +2,8 @@
 // response counts in the `Disruption` of its service.
 import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import type { DisruptionTable } from '#model/traffic/disruption.ts'
-import { ascii } from '../message/char-classes.ts'
-import { indexOfField, type RequestHead, type ResponseHead } from '../message/message.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import { indexOfField, type RequestHead, type ResponseHead } from '../http/message/message.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 
 const contentTypeName = ascii('content-type')

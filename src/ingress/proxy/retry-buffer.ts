@@ -1,4 +1,4 @@
-import { clearList, type BodyData } from '../message/message.ts'
+import { clearList, type BodyData } from '../http/message/message.ts'
 
 /** A request is no longer retried once more of its body than this has been sent. */
 const maxBodyBytes = 64 * 1024

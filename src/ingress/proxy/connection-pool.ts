@@ -1,5 +1,5 @@
 import type { UpstreamConnections } from '#model/edge/route-model.ts'
-import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
+import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../http/message/streams.ts'
 import { HostDialer, type HttpDial } from './host-dialer.ts'
 
 /**

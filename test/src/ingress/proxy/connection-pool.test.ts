@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ConnectionPool } from '#ingress/http/exchange/connection-pool.ts'
+import { ConnectionPool } from '#ingress/proxy/connection-pool.ts'
 import type { UpstreamStream } from '#ingress/http/message/streams.ts'
 
 /** Whether a request that cannot be retried gets a private connection that was idle for `idleMs`. */

@@ -1,23 +1,15 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DialFailure } from '#platform/io/byte-stream.ts'
-import {
-  isServerError,
-  OutlierDetector,
-  type HostFailure,
-} from '../../balancing/outlier-detector.ts'
-import { PeakEwma } from '../../balancing/peak-ewma.ts'
-import { RetryBudget } from '../../balancing/retry-budget.ts'
+import { isServerError, OutlierDetector, type HostFailure } from '../balancing/outlier-detector.ts'
+import { PeakEwma } from '../balancing/peak-ewma.ts'
+import { RetryBudget } from '../balancing/retry-budget.ts'
 import type { Endpoint, RouteOptions } from '#wire/tables/route-table.ts'
-import {
-  LoadBalancer,
-  type HostStats,
-  type LoadBalancerDeps,
-} from '../../upstream/load-balancer.ts'
-import type { RouteIndex, Upstream } from '../../upstream/route-index.ts'
-import { viaOf } from '../message/forwarding.ts'
+import { LoadBalancer, type HostStats, type LoadBalancerDeps } from '../upstream/load-balancer.ts'
+import type { RouteIndex, Upstream } from '../upstream/route-index.ts'
+import { viaOf } from '../http/message/forwarding.ts'
 import { ConnectionPool } from './connection-pool.ts'
-import { HttpCounters } from '../../stats/counters.ts'
-import type { ClientAffinity } from '../message/client-affinity.ts'
+import { HttpCounters } from '../stats/counters.ts'
+import type { ClientAffinity } from '../http/message/client-affinity.ts'
 
 /** The lowest latency that load balancing counts, because differences below it are noise. */
 const latencyFloorMs = 5

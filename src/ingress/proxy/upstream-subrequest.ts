@@ -3,17 +3,22 @@ import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import { ObjectPool } from '#platform/io/object-pool.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
-import type { PendingStep, Subrequest, SubrequestSender } from '../../middleware/middleware-step.ts'
-import { countSubrequestHop } from '../../router/server-loop.ts'
-import { latin1 } from '../message/char-classes.ts'
-import type { ClientAffinity } from '../message/client-affinity.ts'
-import { EdgeRequest } from '../message/edge-request.ts'
-import { EditableFields, isReservedName } from '../message/editable-fields.ts'
-import { describePeer, type DownstreamPeer } from '../message/forwarding.ts'
-import { field } from '../message/known-headers.ts'
-import type { DirectResponse } from '../message/local-reply.ts'
-import { plainBody, type BodyData, type BodyFormat, type ResponseHead } from '../message/message.ts'
-import type { DownstreamStream } from '../message/streams.ts'
+import type { PendingStep, Subrequest, SubrequestSender } from '../middleware/middleware-step.ts'
+import { countSubrequestHop } from '../router/server-loop.ts'
+import { latin1 } from '../http/message/char-classes.ts'
+import type { ClientAffinity } from '../http/message/client-affinity.ts'
+import { EdgeRequest } from '../http/message/edge-request.ts'
+import { EditableFields, isReservedName } from '../http/message/editable-fields.ts'
+import { describePeer, type DownstreamPeer } from '../http/message/forwarding.ts'
+import { field } from '../http/message/known-headers.ts'
+import type { DirectResponse } from '../http/message/local-reply.ts'
+import {
+  plainBody,
+  type BodyData,
+  type BodyFormat,
+  type ResponseHead,
+} from '../http/message/message.ts'
+import type { DownstreamStream } from '../http/message/streams.ts'
 import { Exchange } from './exchange.ts'
 import type { HttpContext } from './http-context.ts'
 

@@ -1,11 +1,11 @@
-import type { Permit } from '../../limits/permit.ts'
-import type { RequestPriority } from '../../limits/request-limiter.ts'
-import type { EdgeFilter } from '../../router/edge-filter.ts'
-import type { Listener, RequestListener } from '../../upstream/route-index.ts'
-import { ascii } from '../message/char-classes.ts'
-import type { DownstreamPeer } from '../message/forwarding.ts'
-import { refusalReplyOf, type LocalReply } from '../message/local-reply.ts'
-import { indexOfField, type RequestHead } from '../message/message.ts'
+import type { Permit } from '../limits/permit.ts'
+import type { RequestPriority } from '../limits/request-limiter.ts'
+import type { EdgeFilter } from '../router/edge-filter.ts'
+import type { Listener, RequestListener } from '../upstream/route-index.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import type { DownstreamPeer } from '../http/message/forwarding.ts'
+import { refusalReplyOf, type LocalReply } from '../http/message/local-reply.ts'
+import { indexOfField, type RequestHead } from '../http/message/message.ts'
 
 const identityNames = ['cookie', 'authorization'].map(ascii)
 

@@ -1,13 +1,13 @@
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
-import type { LimitPermit } from '../../limits/request-limiter.ts'
+import type { LimitPermit } from '../limits/request-limiter.ts'
 import {
   plainBody,
   type BodyFormat,
   type BufferSlice,
   type ResponseHead,
-} from '../message/message.ts'
-import type { ResponseHandler, UpstreamStream } from '../message/streams.ts'
+} from '../http/message/message.ts'
+import type { ResponseHandler, UpstreamStream } from '../http/message/streams.ts'
 import type { HttpDeps } from './http-context.ts'
 import { halfClosedHeadMs } from './timeouts.ts'
 

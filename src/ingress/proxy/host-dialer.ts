@@ -1,10 +1,10 @@
 import type { ByteStream, DialHandler } from '#platform/io/byte-stream.ts'
 import type { Loop } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import type { Dialer } from '../../upstream/dialer.ts'
-import type { CancelDial, DialRequest } from '../../upstream/local-dialer.ts'
-import type { Upstream } from '../../upstream/route-index.ts'
-import type { ConnectionOwner, UpstreamCodec, UpstreamStream } from '../message/streams.ts'
+import type { Dialer } from '../upstream/dialer.ts'
+import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
+import type { Upstream } from '../upstream/route-index.ts'
+import type { ConnectionOwner, UpstreamCodec, UpstreamStream } from '../http/message/streams.ts'
 
 /** One request's need for a new connection. */
 export interface HttpDial extends DialHandler<UpstreamStream> {

@@ -5,10 +5,10 @@ import { formatHostPort } from '#mesh/base/host-port.ts'
 import type { AccessLogFormat } from '#model/edge/route-model.ts'
 import type { ClientTls } from '#platform/io/byte-stream.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
-import { subjectOf } from '../../tls/tls-codec.ts'
-import { ascii } from '../message/char-classes.ts'
-import type { DownstreamPeer } from '../message/forwarding.ts'
-import { indexOfField, type RequestHead } from '../message/message.ts'
+import { subjectOf } from '../tls/tls-codec.ts'
+import { ascii } from '../http/message/char-classes.ts'
+import type { DownstreamPeer } from '../http/message/forwarding.ts'
+import { indexOfField, type RequestHead } from '../http/message/message.ts'
 
 /** What is copied from a request's head. Its texts have one character for each byte. */
 export interface CapturedRequest {

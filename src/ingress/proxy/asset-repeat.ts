@@ -3,9 +3,9 @@
 // `proxy_next_upstream http_404`.
 import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
-import type { BufferedResponseHandler } from '../buffering/buffered-response.ts'
-import { latin1 } from '../message/char-classes.ts'
-import { EdgeResponse } from '../message/edge-response.ts'
+import type { BufferedResponseHandler } from '../http/buffering/buffered-response.ts'
+import { latin1 } from '../http/message/char-classes.ts'
+import { EdgeResponse } from '../http/message/edge-response.ts'
 import {
   asChunk,
   lastChunkBefore,
@@ -15,8 +15,8 @@ import {
   type BufferSlice,
   type RequestHead,
   type ResponseHead,
-} from '../message/message.ts'
-import type { StreamResetReason } from '../message/streams.ts'
+} from '../http/message/message.ts'
+import type { StreamResetReason } from '../http/message/streams.ts'
 import type { HttpContext } from './http-context.ts'
 import { RepeatAttempt, type AdoptRepeat, type RepeatTarget } from './repeat-attempt.ts'
 

@@ -1,6 +1,6 @@
 import type { Clock } from '#mesh/base/clock.ts'
-import { latin1 } from '../message/char-classes.ts'
-import type { RequestHead } from '../message/message.ts'
+import { latin1 } from '../http/message/char-classes.ts'
+import type { RequestHead } from '../http/message/message.ts'
 
 /**
  * The access log record of one request. It omits the query and all headers, because they may hold

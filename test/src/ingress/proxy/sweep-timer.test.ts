@@ -6,7 +6,7 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { testEngine } from '#test/support/io/test-loop.ts'
-import { TestHttpListener } from '../test-listener.ts'
+import { TestHttpListener } from '../http/test-listener.ts'
 
 /** Returns a proxy with one idle client, just after a sweep. Its task answers only the first request. */
 async function openIdle(t: TestContext, isHttp2: boolean, { isRemote = false, options = {} } = {}) {
