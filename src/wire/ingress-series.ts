@@ -84,7 +84,7 @@ export const dnsResults = [
   'failed',
   'overloaded',
   'refused',
-  'malformed',
+  'malformed', // Invalid lengths or offload instructions.
 ] as const
 
 export type DnsResult = (typeof dnsResults)[number]
@@ -94,26 +94,26 @@ export type DnsCounts = Readonly<Record<string, number>>
 
 /**
  * Why an overlay packet was dropped. The order is part of the wire format, and the strings are
- * values of the metric label `reason`. `docs/reference/networks.md` explains them.
+ * values of the metric label `reason`.
  */
 export const dropReasons = [
-  'unsupported',
+  'unsupported', // Broadcast, multicast or not IPv4.
   'malformed',
-  'no-route',
-  'endpoint-down',
-  'wrong-source',
-  'wrong-destination',
-  'unknown-network',
-  'no-connection',
-  'queue-full',
-  'no-device',
+  'no-route', // No container has the address.
+  'endpoint-down', // The task has ended, or its node is lost.
+  'wrong-source', // Its node does not hold the source address.
+  'wrong-destination', // From another node, but not for a container of this one.
+  'unknown-network', // This node does not have the network.
+  'no-connection', // The other node's data path is not reachable.
+  'queue-full', // It would wait too long on a slow link.
+  'no-device', // The TAP device is absent or down.
 ] as const
 
 export type DropReason = (typeof dropReasons)[number]
 
 /**
  * Why a limit refused a connection, a flow or a request. The strings are values of the metric label
- * `reason`. `docs/reference/ingress.md` explains them.
+ * `reason`. `docs/traffic/overload.md` explains them.
  */
 export const refusalReasons = [
   'source-share',

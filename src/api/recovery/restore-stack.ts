@@ -217,7 +217,7 @@ function requireFiles(stack: string, source: RestoreSource): void {
     throw conflict(
       `stack ${stack} cannot be restored as a whole`,
       `the backup of ${Volume} is a dump, which you must load`,
-      `save it with \`meshctl backup dump ${Volume} > FILE\`, and load it only into a database without data; see "Restoring a dump" in docs/backup.md`,
+      `save it with \`meshctl backup dump ${Volume} > FILE\`, and load it only into a database without data; see "Restoring a dump" in docs/data/backup.md`,
     )
   }
   if (source.readError === undefined) return

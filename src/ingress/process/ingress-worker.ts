@@ -710,7 +710,7 @@ export class IngressWorker {
 
   #warnRefused(limit: RefusalReason, source: string): void {
     if (!this.#gatewayErrorThrottle.shouldLog(limit)) return
-    const fields = { limit, source, try: 'see docs/limits.md, and run `meshctl doctor`' }
+    const fields = { limit, source, try: 'see docs/traffic/overload.md, and run `meshctl doctor`' }
     this.#deps.send({ kind: 'warning', message: 'a limit refuses clients', fields })
   }
 

@@ -158,7 +158,7 @@ export const newTargetPassword = (): string =>
 
 /**
  * Derives the password of one repository, which reveals neither the target's nor any other.
- * Existing backups and docs/reference/backup.md depend on this formula: HMAC-SHA-256 of the name, in hexadecimal.
+ * Existing backups and docs/data/backup.md depend on this formula: HMAC-SHA-256 of the name, in hexadecimal.
  */
 export const repositoryPassword = (targetPassword: string, name: string): string =>
   createHmac('sha256', targetPassword).update(name).digest('hex')

@@ -1,5 +1,5 @@
 // Included mounts, a private CA, two targets, a full target and a removed one, on real engines. The steps
-// are those of docs/backup.md.
+// are those of docs/data/backup.md.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

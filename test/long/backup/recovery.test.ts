@@ -1,5 +1,5 @@
 // Restores, a failover and the loss of all machines, with real engines and a real S3 server. The steps
-// are those of docs/backup.md.
+// are those of docs/data/backup.md.
 
 import assert from 'node:assert/strict'
 import {
@@ -159,10 +159,7 @@ describe('recovery from backups', { concurrency: false }, () => {
   })
 
   test('restic alone restores a volume, with the password that the documentation derives', async () => {
-    const docs = readFileSync(
-      join(import.meta.dirname, '../../../docs/reference/backup.md'),
-      'utf8',
-    )
+    const docs = readFileSync(join(import.meta.dirname, '../../../docs/data/backup.md'), 'utf8')
     const folders = readdirSync(s3.dir).filter((it) => it.startsWith('volume-db_data-'))
     const name = folders.toSorted().at(-1) ?? ''
     const steps = (/^ {4}export RESTIC_REPOSITORY=.*?\n\n/ms.exec(docs)?.[0] ?? 'false').replace(

@@ -1,5 +1,5 @@
 // Compares `meshctl stack config` with Compose 5 on generated projects. The generator leaves out
-// the values that meshd reads as `docker stack` does; `docs/reference/stacks.md` lists them.
+// the values that meshd reads as `docker stack` does; `docs/reference/compose.md` lists them.
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

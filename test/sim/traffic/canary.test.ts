@@ -1,4 +1,4 @@
-// The targets of the canary's judge, on seeded traffic. `docs/reference/traffic.md` has the results.
+// The targets of the canary's judge, on seeded traffic. `docs/apps/canaries.md` has the results.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { maxFigure } from '#model/stats/sum-counts.ts'

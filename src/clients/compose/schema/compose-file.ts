@@ -1,4 +1,4 @@
-// The keys of a Compose file (Compose Specification). `docs/reference/stacks.md` lists what happens to each.
+// The keys of a Compose file (Compose Specification). `docs/reference/compose.md` lists what happens to each.
 import type { JsonObject } from '#mesh/base/json.ts'
 import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'

@@ -273,9 +273,9 @@ test('the printed project has no secret value, and loads as the same project', (
   assert.deepEqual(load(text).printed(), load(file).printed())
 })
 
-test('docs/reference/stacks.md lists every service key under what happens to it', () => {
+test('docs/reference/compose.md lists every service key under what happens to it', () => {
   const page = readFileSync(
-    join(import.meta.dirname, '../../../../docs/reference/stacks.md'),
+    join(import.meta.dirname, '../../../../docs/reference/compose.md'),
     'utf8',
   )
   const keysUnder = (heading: string): string[] => {
