@@ -129,14 +129,14 @@ export function causeOf(error: unknown, fallbackHint = ''): Required<Cause> {
 }
 
 /**
- * Returns a caught value as one string, for a log or a record: a fault's reason and hint, joined by
+ * Returns a caught value as one string, for a log or a message: a fault's reason and hint, joined by
  * `withRemedy`. Add context in front, so that the hint stays last.
  */
 export const describeFault = (error: unknown): string => formatCause(causeOf(error))
 
 /**
  * Joins a problem and its remedy as `problem (try: remedy)`. This form is for places that hold only
- * one string, such as `Status.Err` and a node's records. Other versions read it, so it must stay.
+ * one string, such as `Status.Err` and a log line. It is for display: no code takes it apart.
  */
 export const withRemedy = (problem: string, remedy = ''): string =>
   remedy === '' ? problem : `${problem} (try: ${remedy})`
@@ -148,13 +148,6 @@ export const formatProblem = ({ what, why, hint }: Problem): string =>
 /** Returns a cause as one string, in the form of `withRemedy`. */
 export const formatCause = ({ why, hint }: Cause): string => withRemedy(why, hint)
 
-/** Returns the entry of `known` that a text of `withRemedy` ends with, if any, and the rest of the text. */
-export function selectRemedy(text: string, known: readonly string[]): Cause {
-  const hint = known.find((remedy) => remedy !== '' && text.endsWith(withRemedy('', remedy)))
-  if (hint === undefined) return { why: text }
-  return { why: text.slice(0, -withRemedy('', hint).length), hint }
-}
-
 /** Changes a text from outside meshd so that no part of it has the form of a remedy. */
 export const asData = (text: string): string => text.replaceAll(/\(try:/gi, '(quoted:')
 
@@ -165,26 +158,11 @@ export const oneLine = (text: string): string => text.replaceAll(/\r?\n|[\p{Zl}\
 export const printable = (text: string): string =>
   text.replaceAll(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu, ' ')
 
-/** Returns a text from outside meshd as a quotation on one line, which the text cannot close. */
-export const quote = (text: string): string => JSON.stringify(printable(text))
-
 /**
- * Splits a text of `withRemedy`. A text that does not end with a remedy gets `fallback`. A remedy
- * may contain one level of parentheses. The remedy is not checked, so it must not become a hint if
- * the text comes from another node or quotes another program; `selectRemedy` is for such a text.
+ * Returns a text from outside meshd as a quotation on one line. The text cannot close it, or pose
+ * as a remedy.
  */
-export function splitRemedy(text: string, fallback = ''): [problem: string, remedy: string] {
-  const [, problem = text, remedy = fallback] =
-    /^(.*) \(try: ((?:[^()]|\([^()]*\))*)\)$/s.exec(text) ?? []
-  return [problem, remedy]
-}
-
-/** Limits a text of `withRemedy` to `maxLength` characters. It cuts the problem, not the remedy. */
-export function truncateProblem(text: string, maxLength: number): string {
-  const [problem] = splitRemedy(text)
-  const kept = maxLength - (text.length - problem.length)
-  return kept > 0 ? problem.slice(0, kept) + text.slice(problem.length) : text.slice(0, maxLength)
-}
+export const quote = (text: string): string => JSON.stringify(printable(asData(text)))
 
 /** Calls a parser that throws on malformed input, and returns null in that case. */
 export function orNull<T>(parse: () => T): T | null {

@@ -1,5 +1,5 @@
 import type { HostPort } from '#mesh/base/host-port.ts'
-import type { Problem } from '#mesh/base/mesh-error.ts'
+import type { NodeError } from './node-errors.ts'
 import { bindRemedies } from './remedies.ts'
 
 /** Linux's default of `net.ipv4.ip_unprivileged_port_start`. */
@@ -11,36 +11,33 @@ const firstUnprivilegedPort = 1024
  *
  * @param code - The errno name, such as `EACCES`.
  */
-export function explainBindError(
-  code: string,
-  { host, port }: HostPort,
-): Problem & { hint: string } {
+export function explainBindError(code: string, { host, port }: HostPort): NodeError {
   if (code === 'EACCES' && port < firstUnprivilegedPort) {
-    const what = `permission denied (EACCES): ports below ${firstUnprivilegedPort} are privileged`
-    return { what, hint: bindRemedies.allowLowPorts }
+    const text = `permission denied (EACCES): ports below ${firstUnprivilegedPort} are privileged`
+    return { text, remedy: bindRemedies.allowLowPorts }
   }
 
   switch (code) {
     case 'EADDRINUSE':
-      return { what: `another program listens at ${host}`, hint: bindRemedies.stopListener }
+      return { text: `another program listens at ${host}`, remedy: bindRemedies.stopListener }
     case 'EACCES':
     case 'EPERM':
-      return { what: `permission denied (${code}) at ${host}`, hint: bindRemedies.checkPolicies }
+      return { text: `permission denied (${code}) at ${host}`, remedy: bindRemedies.checkPolicies }
     case 'EADDRNOTAVAIL':
-      return { what: `the node does not have ${host}`, hint: bindRemedies.addAddress }
+      return { text: `the node does not have ${host}`, remedy: bindRemedies.addAddress }
     case 'EAFNOSUPPORT':
     case 'EPROTONOSUPPORT':
       return {
-        what: `the address family of ${host} is not available (${code})`,
-        hint: bindRemedies.enableIpv6,
+        text: `the address family of ${host} is not available (${code})`,
+        remedy: bindRemedies.enableIpv6,
       }
     case 'EMFILE':
     case 'ENFILE':
-      return { what: 'too many files are open', hint: bindRemedies.raiseFileLimit }
+      return { text: 'too many files are open', remedy: bindRemedies.raiseFileLimit }
     case 'ENOBUFS':
     case 'ENOMEM':
-      return { what: 'the kernel has no memory for sockets', hint: bindRemedies.freeMemory }
+      return { text: 'the kernel has no memory for sockets', remedy: bindRemedies.freeMemory }
     default:
-      return { what: `cannot bind ${host} (${code})`, hint: bindRemedies.readManual }
+      return { text: `cannot bind ${host} (${code})`, remedy: bindRemedies.readManual }
   }
 }

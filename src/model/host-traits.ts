@@ -21,7 +21,7 @@ export type HostTrait =
 
 /**
  * The text to replace in a hint for each trait of a host. No pattern matches its own result,
- * because a node and a manager both adapt the hint.
+ * because the doctor adapts every finding, also one whose remedy was adapted.
  */
 const replacements: readonly (readonly [HostTrait, RegExp, string])[] = [
   [

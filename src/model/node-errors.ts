@@ -1,93 +1,84 @@
-// Reads the errors in the records and responses of nodes. Such an error is data: it is shown as a
-// quotation, and it can at most select one of the remedies in `remedies.ts`.
-import { asData, formatCause, quote, selectRemedy, type Cause } from '#mesh/base/mesh-error.ts'
-import { explainVersion, programNeeds, type ProgramNeed } from './backup/programs.ts'
-import { adaptHint } from './host-traits.ts'
-import { dnsPort } from './network.ts'
-import { bindRemedies, dataRemedies, hostRemedies, volumeRemedies } from './remedies.ts'
+// Writes and reads the errors in the records and responses of nodes. The text of such an error is
+// data, and is shown as a quotation. Only the remedy beside it leads to a hint.
+import {
+  asData,
+  causeOf,
+  describeFault,
+  formatCause,
+  MeshError,
+  printable,
+  quote,
+  withRemedy,
+  type Cause,
+} from '#mesh/base/mesh-error.ts'
+import { wordRemedy, type Remedy } from './remedies.ts'
 
-/**
- * Every non-empty subset of the packages that overlay networks need, each as the arguments of an
- * install command.
- */
-const networkPackages = ['nftables', 'conntrack', 'iproute2'].reduce<string[]>(
-  (sets, name) => [...sets, name, ...sets.map((set) => `${set} ${name}`)],
-  [],
-)
+/** An error that a node reports to others. */
+export interface NodeError {
+  readonly text: string
+  readonly remedy?: Remedy | undefined
+}
 
-/** Lists the forms in which a node may report a remedy: as it is, and adapted to its host. */
-const formsOf = (hint: string): string[] => [
-  ...new Set([hint, adaptHint(hint, ['container', 'dnf'])]),
-]
+/** An error that has a remedy, and is told from others by its class and not by a fault's code. */
+export class RemediableError extends Error {
+  readonly remedy: Remedy | undefined
 
-const knownHostRemedies = [
-  ...Object.values(hostRemedies),
-  ...Object.values(bindRemedies),
-  ...networkPackages.map((packages) => `apt install ${packages}`),
-  ...['docker', 'podman', 'snap.docker.dockerd'].map((unit) => `systemctl start ${unit}.service`),
-  `find it with ss -tulpn sport = ${dnsPort}, and stop it`,
-].flatMap(formsOf)
-
-/** All remedies for backups, restores and moves that name no volume. */
-export const knownDataRemedies: readonly string[] = [
-  ...Object.values(dataRemedies),
-  ...['rsync', 'findutils', 'coreutils'].map((name) => `apt install ${name}`),
-  'apt-get install openssh-client',
-  ...Object.entries(programNeeds).flatMap(([need, { program }]) => [
-    `apt-get install ${program}`,
-    `install ${program} again`,
-    explainVersion(need as ProgramNeed, '0')?.hint ?? '',
-  ]),
-].flatMap(formsOf)
-
-function read(error: string, known: readonly string[], fallback: string): Required<Cause> {
-  const { why, hint } = selectRemedy(error, known)
-  return { why: quote(asData(why)), hint: hint ?? fallback }
+  constructor(message: string, remedy?: Remedy) {
+    super(message)
+    this.remedy = remedy
+  }
 }
 
 /**
- * Reads an error that a node reports about its engine, networks, ports or ingress. Use it as
- * `{ what: 'overlay networks are not available', ...readHostError(error, 'read its log') }`.
+ * Converts a caught value to the error that this node reports. A hint that has no code stays in
+ * the text.
  *
- * @returns `why`, the error as a quotation on one line, and `hint`, the entry of the list that the
- *   error selects, or else `fallback`.
+ * @param prefix - Context to put in front of the text.
  */
-export const readHostError = (error: string, fallback = ''): Required<Cause> =>
-  read(error, knownHostRemedies, fallback)
+export function toNodeError(error: unknown, prefix = ''): NodeError {
+  const carrier =
+    error instanceof MeshError ? error.fault : error instanceof RemediableError && error
+  const remedy = carrier && carrier.remedy
+  if (!remedy) return { text: prefix + describeFault(error) }
+  return { text: prefix + causeOf(error).why, remedy }
+}
+
+/** Joins an error of this node and its remedy, for a log or a message. */
+export const formatNodeError = ({ text, remedy }: NodeError): string =>
+  withRemedy(text, wordRemedy(remedy))
 
 /**
- * Formats an error that a node reports about its host as one string: the quotation, and the remedy
- * that it selects.
+ * Reads an error that a node reports. Use it as
+ * `{ what: 'overlay networks are not available', ...readNodeError(error, remedy, 'read its log') }`.
+ *
+ * @returns `why`, the text as a quotation on one line, and `hint`, the words of the remedy, or else
+ *   `fallback`.
  */
-export const showHostError = (error: string): string => formatCause(readHostError(error))
+export const readNodeError = (
+  text: string,
+  remedy: Remedy | undefined,
+  fallback = '',
+): Required<Cause> => ({ why: quote(text), hint: wordRemedy(remedy) || fallback })
+
+/** Formats an error that a node reports as one string: the quotation, and the remedy. */
+export const showNodeError = (text: string, remedy: Remedy | undefined): string =>
+  formatCause(readNodeError(text, remedy))
+
+/** Quotes a task's `Status.Err`, which is already joined with its remedy for display. */
+export const quoteTaskError = (err: string): string => JSON.stringify(printable(err))
 
 /** Returns a path that a node reports. It is quoted if it could be read as words of the sentence. */
-export const showPath = (path: string): string =>
-  /^[\w/.@+-]+$/.test(path) ? path : quote(asData(path))
-
-/** Returns a node's warning about a port. Most are plain states, and only an error with a remedy is quoted. */
-export const showPortWarning = (warning: string): string =>
-  asData(warning) === warning ? warning : showHostError(warning)
+export const showPath = (path: string): string => (/^[\w/.@+-]+$/.test(path) ? path : quote(path))
 
 /**
- * Reads the error of a backup, a restore, a move or one of their programs, as `readHostError` does.
- *
- * @param named - Further remedies, with names from the catalog, such as those of `volumeRemedies`.
+ * Formats a node's warnings about a port. Most are plain states. Only the first can be an error
+ * with a remedy, and is then quoted.
  */
-export function readDataError(
-  error: string,
-  fallback = '',
-  named: readonly string[] = [],
-): Required<Cause> {
-  return read(error, [...knownDataRemedies, ...named], fallback)
-}
-
-/** Reads the error of a move or a restore of these volumes, as `readDataError` does. */
-export function readVolumeError(
-  error: string,
-  volumes: readonly string[],
-  fallback = '',
-): Required<Cause> {
-  const named = volumes.flatMap((name) => Object.values(volumeRemedies(name)))
-  return readDataError(error, fallback, named)
+export function showPortWarnings(port: {
+  readonly Warnings: readonly string[]
+  readonly Remedy?: Remedy | undefined
+}): string {
+  const show = (warning: string, at: number): string =>
+    at === 0 && port.Remedy ? showNodeError(warning, port.Remedy) : asData(warning)
+  return port.Warnings.map(show).join('; ')
 }

@@ -5,6 +5,8 @@ import type { Revision } from '#mesh/base/revision.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Member } from '#mesh/membership/types.ts'
+import type { NodeError } from './node-errors.ts'
+import type { Remedy } from './remedies.ts'
 import type { HostModePort, NodeDescription, ProbeStatus, TaskState } from './docker.ts'
 import type { AliasRecord } from './edge/aliases/alias.ts'
 import type { ContainerListing } from './edge/container-record.ts'
@@ -287,6 +289,8 @@ export interface NodeRecord extends BackendVerdicts, IngressStatus, NetworkStatu
   readonly phase?: 'starting' | 'stopping'
   /** The error of an engine that does not respond; otherwise empty. */
   readonly message: string
+  /** The remedy for `message`. */
+  readonly engineRemedy?: Remedy | undefined
   /** Why the node takes no tasks with secrets or configs; empty if it does. */
   readonly secretsError: string
   /** The daemon has yet to check its folder for secrets, so `secretsError` is no fault. */
@@ -411,12 +415,14 @@ export interface DiskFault {
 
 /** The part of a node's record that describes its networks. */
 export interface NetworkStatus {
-  /** Why the node takes no tasks with overlay networks, with a remedy. Absent if it does. */
+  /** Why the node takes no tasks with overlay networks. Absent if it does. */
   readonly networkError?: string
+  readonly networkRemedy?: Remedy | undefined
   /** The ids of up to 64 overlay networks that `networkError` does not concern. */
   readonly usableNetworks?: readonly string[]
-  /** Why the node cannot enforce the rules on calls, with a remedy. Absent if it can. */
+  /** Why the node cannot enforce the rules on calls. Absent if it can. */
   readonly guardError?: string
+  readonly guardRemedy?: Remedy | undefined
   /**
    * The IPv4 CIDRs that the node uses apart from overlay networks: its routes, its name servers and
    * its engine's networks.
@@ -449,6 +455,8 @@ export interface IngressStatus {
   readonly secondaryHost?: string | null
   /** Published ports that this node could not bind, with the reason. */
   readonly portConflicts: Readonly<Record<string, string>>
+  /** The remedies for `portConflicts`, by the same keys. */
+  readonly portRemedies?: Readonly<Record<string, Remedy | undefined>>
   /** Ids of live nodes whose data path this node's ingress cannot reach, not even by a detour. */
   readonly unreachablePeers?: readonly string[]
   /**
@@ -490,7 +498,7 @@ export interface IngressPort {
   /** It is bound address by address, because another program had it on one of them. */
   readonly isSharedPort?: boolean
   /** Why the port is closed on some or all addresses, each with a remedy. */
-  readonly errors: readonly string[]
+  readonly errors: readonly NodeError[]
 }
 
 /** The most generic resources that a node reports, so that its record stays small. */
@@ -515,6 +523,7 @@ export interface TransferRecord {
   readonly totalBytes: number
   /** Why it failed, or why a step is being repeated. */
   readonly error: string
+  readonly remedy?: Remedy | undefined
   /** The failure does not depend on the destination, so a drain tries no other. */
   readonly isSourceFault?: boolean
   /** The failure says nothing about the data or the nodes, so the leader starts another attempt. */

@@ -1,13 +1,29 @@
 // The closed list of the remedies that an error in a node's record or response can lead to.
 //
-// A node stores an error and its remedy as one text of `withRemedy`. But a worker can write any text,
-// and an error may end with the output of a task, an engine or another program. So the reader
-// (`node-errors.ts`) never copies a hint: an error can only select an entry of this list, and the
-// reader supplies each name in the entry. A remedy that is not listed stays inside the quotation.
-// Nodes of other versions write the same words, so do not reword an entry.
+// A worker can write any text, and an error may end with the output of a task, an engine or another
+// program. So a node sends no hint: it sends a code beside the error, and the reader words it. The
+// words may change freely. The codes are part of records and of stored data, so do not rename them.
+import { adaptHint } from './host-traits.ts'
 
-/** The hints that an error about a node's engine, networks, ports or ingress can select. */
-export const hostRemedies = {
+/** What to do about an error, as a node sends it. A reader ignores one that it cannot word. */
+export interface Remedy {
+  /** A key of one of the tables in this file. */
+  readonly code: string
+  /** The arguments of a hint in `namedHints`. */
+  readonly names?: readonly string[]
+  /** The `HostTrait`s of the host on which the remedy is to be followed. */
+  readonly traits?: readonly string[]
+}
+
+declare module '#mesh/base/mesh-error.ts' {
+  interface Fault {
+    /** The code of `hint`, for a fault that may reach another node. See `advise`. */
+    readonly remedy?: Remedy | undefined
+  }
+}
+
+/** The hints for an error about a node's engine, networks, ports or ingress. */
+const hostHints = {
   restartEngine: 'restart the engine',
   startContainerd: 'read `journalctl -u containerd` there, and run `systemctl start containerd`',
   runAsRoot: 'start it as root',
@@ -28,7 +44,7 @@ export const hostRemedies = {
 } as const
 
 /** The hints for an address that cannot be bound. */
-export const bindRemedies = {
+const bindHints = {
   allowLowPorts:
     'run meshd as root or with CAP_NET_BIND_SERVICE, or lower sysctl net.ipv4.ip_unprivileged_port_start',
   stopListener: 'find it with `ss -lntup` and stop it, or choose another port or address',
@@ -41,8 +57,8 @@ export const bindRemedies = {
   readManual: 'see `man 2 bind` for this error',
 } as const
 
-/** The hints that an error of a backup, a restore or a move can select. */
-export const dataRemedies = {
+/** The hints for an error of a backup, a restore or a move. */
+const dataHints = {
   seeDoctor: 'see `meshctl doctor`',
   stopContainer: 'stop it',
   removeVolume: 'remove it there',
@@ -70,6 +86,7 @@ export const dataRemedies = {
     'a disk or a folder was mounted, unmounted or replaced since the task started, or only the engine sees it; put the data of the task at that path',
   readAllInput: 'it runs with pipefail, so each command of a pipe must read all of its input',
   writeToStdout: 'make it write to standard output',
+  checkUnreadable: "if that lasts, check the target's disk",
 } as const
 
 /** The hints for a failed command in a task, and for a failed connection to a task. */
@@ -83,25 +100,91 @@ export const sessionRemedies = {
   omitUser: 'leave out -u',
 } as const
 
-type VolumeRemedy = 'inspect' | 'listCopies' | 'awaitUndo' | 'mountDisk'
-
-/**
- * Returns the hints for problems with the data of the volume `name`. None names a restore, because a
- * node does not know whether other replicas have newer data. `volume inspect` shows that advice.
- */
-export function volumeRemedies(name: string): Record<VolumeRemedy, string> {
-  const inspect = `meshctl volume inspect ${name}`
-  return {
-    inspect,
-    listCopies: `${inspect} lists the others`,
-    awaitUndo: `mount its disk if it has one, and wait; that node's log says what hinders it; otherwise see ${inspect}`,
-    mountDisk: `mount its disk, and the task starts by itself; otherwise see ${inspect}`,
-  }
+/** A hint with arguments, each of which must match `name`. */
+interface NamedHint {
+  readonly name: RegExp
+  readonly word: (...names: string[]) => string
 }
 
-/** Returns the hint for a backup that cannot be read, given its id and its folder on the target. */
-export const unreadableRemedy = (folder: string, id: string): string =>
-  `if that lasts, check the target's disk, and delete its file ${folder}/snapshots/${id}*, which prevents pruning`
+const volumeName = /^[\w/][\w./@+-]*$/
+const packageName =
+  /^(?:nftables|conntrack|iproute2|rsync|findutils|coreutils|openssh-client|restic|rclone)$/
+
+/**
+ * The hints that take names. Those for a volume name no restore, because a node does not know whether
+ * other replicas have newer data. `volume inspect` shows that advice.
+ */
+const namedHints = {
+  install: {
+    name: packageName,
+    word: (first, ...more) => `apt install ${[first, ...more].join(' ')}`,
+  },
+  reinstall: { name: packageName, word: (program) => `install ${program} again` },
+  upgrade: {
+    name: /^(?:rsync|restic|rclone|\d+\.\d+\.\d+)$/,
+    word: (program, version) =>
+      `install ${program} ${version} or later from its own site into /usr/local/bin`,
+  },
+  startEngine: {
+    name: /^(?:docker|podman|snap\.docker\.dockerd)\.service$/,
+    word: (unit) => `systemctl start ${unit}`,
+  },
+  freePort: {
+    name: /^\d{1,5}$/,
+    word: (port) => `find it with ss -tulpn sport = ${port}, and stop it`,
+  },
+  inspectVolume: { name: volumeName, word: (volume) => `meshctl volume inspect ${volume}` },
+  awaitUndo: {
+    name: volumeName,
+    word: (volume) =>
+      `mount its disk if it has one, and wait; that node's log says what hinders it; otherwise see meshctl volume inspect ${volume}`,
+  },
+  mountDisk: {
+    name: volumeName,
+    word: (volume) =>
+      `mount its disk, and the task starts by itself; otherwise see meshctl volume inspect ${volume}`,
+  },
+  listCopies: {
+    name: volumeName,
+    word: (volume) => `meshctl volume inspect ${volume} lists the others`,
+  },
+} as const satisfies Record<string, NamedHint>
+
+function remediesOf<Code extends string>(hints: Record<Code, string>): Record<Code, Remedy> {
+  const entries = Object.keys(hints).map((code) => [code, { code }])
+  return Object.fromEntries(entries) as Record<Code, Remedy>
+}
+
+export const hostRemedies: Record<keyof typeof hostHints, Remedy> = remediesOf(hostHints)
+export const bindRemedies: Record<keyof typeof bindHints, Remedy> = remediesOf(bindHints)
+export const dataRemedies: Record<keyof typeof dataHints, Remedy> = remediesOf(dataHints)
+
+/** Returns a remedy that takes names, such as `namedRemedy('install', 'restic')`. */
+export const namedRemedy = (code: keyof typeof namedHints, ...names: string[]): Remedy => ({
+  code,
+  names,
+})
+
+const hintsByCode = new Map<string, string | NamedHint>(
+  Object.entries({ ...hostHints, ...bindHints, ...dataHints, ...namedHints }),
+)
+
+/**
+ * Returns the words of a remedy, adapted to its host. They are empty if there is no remedy, if its
+ * code is unknown, or if its names are not valid.
+ */
+export function wordRemedy(remedy: Remedy | undefined): string {
+  const { code = '', names = [], traits } = remedy ?? {}
+  const hint = hintsByCode.get(code) ?? ''
+  if (typeof hint === 'string') return adaptHint(hint, traits)
+
+  const isValid = names.length >= hint.word.length && names.every((name) => hint.name.test(name))
+  return isValid ? adaptHint(hint.word(...names), traits) : ''
+}
+
+/** Returns the fields of a `Fault` for a remedy: its code for other nodes, and its words for this one. */
+export const advise = (remedy?: Remedy): { readonly remedy?: Remedy; readonly hint?: string } =>
+  remedy === undefined ? {} : { remedy, hint: wordRemedy(remedy) }
 
 /** The advice for a node whose daemon does not know yet whether it can run a task. */
 export const awaitStartHint = 'wait until the node has started; if that takes minutes, see its log'

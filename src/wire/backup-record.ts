@@ -4,6 +4,7 @@ import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
 import { maxFoundBackups, maxRemovedBackups, maxRunErrorLength } from '#model/backup/run-record.ts'
 import { maxMissingBackups, type RunRecord } from '#model/backup/run-record.ts'
+import { remedySchema } from './remedy-schema.ts'
 
 const amount = z.number().nonnegative()
 
@@ -30,6 +31,7 @@ export const runRecordSchema: z.ZodType<RunRecord> = z.union([
   z.object({
     Result: z.enum(['succeeded', 'failed', 'empty']),
     Error: error,
+    Remedy: remedySchema,
     Upload: z.enum(['full', 'failed']).exactOptional(),
     IsInterrupted: z.literal(true).exactOptional(),
     IsVerified: z.literal(true).exactOptional(),

@@ -9,9 +9,9 @@
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
 import { canonicalIp } from '#mesh/base/ip-address.ts'
-import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { EdgeRoutes } from '#model/edge/route-model.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
+import { remedySchema } from './remedy-schema.ts'
 import type { RouteDelta } from './tables/route-delta.ts'
 import type { EdgeUpstreamConfig, ListenerConfig, RouteTable } from './tables/route-table.ts'
 import { edgeCertificateSchema, edgeCredentialsSchema } from './edge-credentials-schema.ts'
@@ -378,9 +378,7 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
  * Shortens a text from the ingress and replaces its control characters, because it reaches this
  * node's record, the log and terminals.
  */
-const reportedText = z
-  .string()
-  .transform((text) => truncateProblem(text, 512).replace(/\p{Cc}/gu, ' '))
+const reportedText = z.string().transform((text) => text.slice(0, 512).replace(/\p{Cc}/gu, ' '))
 /** Maximum number of ports in a `port-conflicts` message: TCP and UDP on every port. */
 const maxReportedPorts = 2 * 65_535
 
@@ -427,6 +425,7 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
           })
           .exactOptional(),
         error: reportedText.exactOptional(),
+        remedy: remedySchema,
       })
       .exactOptional(),
   }),

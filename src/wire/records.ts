@@ -45,6 +45,7 @@ import {
 } from '#model/observed.ts'
 import { parsePortList } from '#model/formats/port-list.ts'
 import { maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
+import { remedySchema } from './remedy-schema.ts'
 import { runRecordSchema } from './backup-record.ts'
 import { markerKeyPattern } from './marker-proof.ts'
 import { addressHolder } from './address-holder-schema.ts'
@@ -188,6 +189,7 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
   copiedBytes: count,
   totalBytes: count,
   error: line,
+  remedy: remedySchema,
   isSourceFault: z.boolean().exactOptional(),
   isInterrupted: z.boolean().exactOptional(),
 })
@@ -335,6 +337,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   engineReady: z.boolean(),
   phase: z.enum(['starting', 'stopping']).exactOptional(),
   message: line,
+  engineRemedy: remedySchema,
   secretsError: line,
   isCheckingSecrets: z.boolean().exactOptional(),
   edgeAliases: z.array(aliasRecord).max(maxAliases).exactOptional(),
@@ -358,7 +361,9 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   overloads: z.array(overload).max(2).optional().catch(undefined),
   oomKills: z.array(oomKills).max(maxOomServices).optional().catch(undefined),
   networkError: line.exactOptional(),
+  networkRemedy: remedySchema,
   guardError: line.exactOptional(),
+  guardRemedy: remedySchema,
   usableNetworks: z.array(text).max(maxSubnets).exactOptional(),
   localSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
   reservedSubnets: z.array(z.cidrv4()).max(maxSubnets).exactOptional(),
@@ -370,6 +375,7 @@ const nodeRecord: z.ZodType<NodeRecord> = z.object({
   publishAddr: text.exactOptional(),
   secondaryHost: z.union([z.ipv4(), z.ipv6()]).nullable().exactOptional(),
   portConflicts: boundedRecord(line, line, maxPorts),
+  portRemedies: boundedRecord(line, remedySchema, maxPorts).exactOptional(),
   unreachablePeers: z.array(text).max(maxPeers).exactOptional(),
   detours: boundedRecord(idText, idText, maxReportedDetours).exactOptional(),
 })

@@ -264,15 +264,8 @@ describe('layout', () => {
 })
 
 describe('names and text', () => {
-  test('only withRemedy and splitRemedy know the text form of a hint', () => {
+  test('only mesh-error.ts knows the text form of a hint', () => {
     assert.deepEqual(pathsMatching(/\(try\b/), ['mesh/base/mesh-error.ts'])
-  })
-
-  test('splitRemedy has at most eight callers, because it believes the hint in a text', () => {
-    const calls = productFiles.flatMap(({ path, text }) =>
-      [...text.matchAll(/(?<!function )splitRemedy\(/g)].map(() => path),
-    )
-    assert.ok(calls.length > 0 && calls.length <= 8, calls.join(', '))
   })
 
   test('no two exported types have the same name', () => {

@@ -1,13 +1,13 @@
 // Asks the nodes whether they have the programs that a backup target needs.
 import * as z from 'zod'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { formatCause } from '#mesh/base/mesh-error.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
 import { relevantProblems } from '#manager/backup/planning/program-problems.ts'
 import { proxyNeedOf, type ProgramProblems } from '#model/backup/programs.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
 import { managersOf, nodeById } from '#model/node.ts'
-import { readDataError } from '#model/node-errors.ts'
+import { readNodeError, showNodeError } from '#model/node-errors.ts'
+import { remedySchema } from '#wire/remedy-schema.ts'
 import { probePrograms } from '#node/copy/versions.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
@@ -21,6 +21,14 @@ export const programProblemsSchema = z.object({
   restic: problem,
   rclone: problem,
   'rclone-sftp': problem,
+  remedies: z
+    .object({
+      rsync: remedySchema,
+      restic: remedySchema,
+      rclone: remedySchema,
+      'rclone-sftp': remedySchema,
+    })
+    .optional(),
 })
 
 export const sendProgramProblems: ApiHandler<'GET /mesh/programs/self'> = async (_, request) => {
@@ -44,9 +52,15 @@ export async function checkPrograms(context: ApiContext, target: BackupTarget): 
     ({ volume, isCovered }) =>
       isCovered && nodeById(catalog, volume?.home ?? '')?.role === 'worker',
   )
-  const obstacles = managersOf(catalog).map(({ id }) => reports.get(id)?.[proxyNeedOf(target)])
-  if (hasWorker && target.StoreNode === undefined && !obstacles.includes(undefined)) {
-    const { why, hint } = readDataError(obstacles[0] ?? '', 'install rclone')
+  const need = proxyNeedOf(target)
+  const ofManagers = managersOf(catalog).map(({ id }) => reports.get(id))
+  if (hasWorker && target.StoreNode === undefined && ofManagers.every((it) => it?.[need])) {
+    const [first] = ofManagers
+    const { why, hint } = readNodeError(
+      first?.[need] ?? '',
+      first?.remedies?.[need],
+      'install rclone',
+    )
     throw badRequest(
       `no manager can pass the backups of workers to ${target.Address}`,
       why,
@@ -55,6 +69,7 @@ export async function checkPrograms(context: ApiContext, target: BackupTarget): 
   }
 
   return relevantProblems(catalog, [target], reports).map(
-    ({ node, text }) => `on ${nodeById(catalog, node)?.name}, ${formatCause(readDataError(text))}`,
+    ({ node, text, remedy }) =>
+      `on ${nodeById(catalog, node)?.name}, ${showNodeError(text, remedy)}`,
   )
 }

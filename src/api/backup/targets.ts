@@ -4,7 +4,7 @@ import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { withRequest } from '#manager/backup/planning/plan.ts'
 import { reportOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { asData, causeOf, isFault, MeshError, quote } from '#mesh/base/mesh-error.ts'
+import { causeOf, isFault, MeshError, quote } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
@@ -307,7 +307,7 @@ async function checked<T>(step: Promise<T>, { Address }: { readonly Address: str
       : 'check the address and the secret, and that the leader can reach the server'
     throw badRequest(
       `cannot use ${Address} for backups`,
-      isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : quote(asData(why)),
+      isTimedOut ? `it did not respond within ${checkTimeoutMs / 1000} s` : quote(why),
       hint || usualHint,
     )
   }

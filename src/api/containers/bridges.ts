@@ -4,6 +4,7 @@ import { networksOf, overlayLabel, type NetworkView } from '#model/network.ts'
 import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
+import { wordRemedy } from '#model/remedies.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { findEngineNetwork, listAllEngineNetworks } from '../networks/lookup.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -117,10 +118,17 @@ function requireJoinable(
     )
   }
 
-  const { networkError, usableNetworks = [] } =
-    context.localView().observed.nodes.get(context.deps.node.self) ?? {}
+  const {
+    networkError,
+    networkRemedy,
+    usableNetworks = [],
+  } = context.localView().observed.nodes.get(context.deps.node.self) ?? {}
   if (networkError !== undefined && !usableNetworks.includes(id)) {
-    throw unavailable(`this node cannot provide network ${name}`, networkError)
+    throw unavailable(
+      `this node cannot provide network ${name}`,
+      networkError,
+      wordRemedy(networkRemedy),
+    )
   }
 
   if (networks.some((each) => each.Name === name && overlayIdOf(each) === undefined)) {

@@ -40,6 +40,7 @@ import { isPresent, presenceOf } from '#model/observed.ts'
 import { servicesOf } from '#model/service.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
+import { remedySchema } from '#wire/remedy-schema.ts'
 import { probePrograms } from '#node/copy/versions.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { failingControllers } from '#platform/runtime/controller.ts'
@@ -57,10 +58,7 @@ import { filteredPortsSchema } from './firewall.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
 import { askInTurns, orderTurns } from './turns.ts'
 
-/**
- * Validates an error text and leaves it unchanged, because it may select a remedy; see
- * `readHostError`.
- */
+/** Validates a text that its reader quotes, and leaves it unchanged. */
 const record = z.string().max(4096)
 const text = record.overwrite((value) => asData(printable(value)))
 const error = text.nullable()
@@ -110,11 +108,13 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     .object({
       version: text,
       error: record.nullable(),
+      remedy: remedySchema,
       defect: z.enum(engineDefects).exactOptional(),
     })
     .nullable(),
   kernel: z.object({
     overlayError: record.nullable(),
+    overlayRemedy: remedySchema,
     secretsError: record.nullable(),
     lacksForwarding: z.boolean(),
     conntrackUsage: z.number(),
@@ -156,7 +156,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   traits: z.array(text).max(32),
   failing: z.array(text).max(32).optional(),
   backupProblems: z
-    .array(z.object({ target: text, text: record }))
+    .array(z.object({ target: text, text: record, remedy: remedySchema }))
     .max(16)
     .optional(),
   programProblems: programProblemsSchema.optional(),
@@ -170,6 +170,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
         port,
         service: word('SERVICE'),
         bindError: record.nullable(),
+        bindRemedy: remedySchema,
         isPartlyBound: z.boolean().exactOptional(),
         wakesService: z.boolean().exactOptional(),
         missingAddresses: z.array(text).exactOptional(),
@@ -200,6 +201,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
       hasLandlock: z.boolean(),
       hasRestrictedRings: z.boolean(),
       error: record.nullable(),
+      remedy: remedySchema,
     })
     .exactOptional(),
   programs: z

@@ -44,12 +44,13 @@ function describePort(ingressPort: IngressPort): ApiIngressPort {
     Bound: bound.length > 0 && bound.length === available.length,
     Tasks: tasks,
     Warnings: warningsOf(ingressPort),
+    ...(ingressPort.errors[0]?.remedy && { Remedy: ingressPort.errors[0].remedy }),
   }
 }
 
 function warningsOf(port: IngressPort): string[] {
   const { addresses, errors, tasks, serviceId, closedTargets: closed } = port
-  const warnings = [...errors]
+  const warnings = errors.map(({ text }) => text)
   if (port.isSharedPort === true && errors.length === 0) {
     warnings.push('bound address by address, because another program had the port on one address')
   }

@@ -1,7 +1,7 @@
 // Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
-import { asData, describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
+import { isFault, quote } from '#mesh/base/mesh-error.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import {
   epochFolder,
@@ -22,8 +22,14 @@ import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { repositoriesFor } from '#model/volumes/copies.ts'
 import { atFlag } from '#model/volumes/stack-backups.ts'
 import { volumeById } from '#model/volumes/volume.ts'
-import { dataRemedies } from '#model/remedies.ts'
-import { readDataError } from '#model/node-errors.ts'
+import { dataRemedies, wordRemedy } from '#model/remedies.ts'
+import {
+  formatNodeError,
+  readNodeError,
+  showNodeError,
+  toNodeError,
+  type NodeError,
+} from '#model/node-errors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
@@ -80,7 +86,7 @@ interface Listing {
   readonly backups: readonly Backup[]
   readonly unlisted: readonly Backup[]
   /** The folders that could not be read, with the reason. */
-  readonly errors: ReadonlyMap<string, string>
+  readonly errors: ReadonlyMap<string, NodeError>
   /** The ids of the snapshots that exist and could not be read, with the reason. */
   readonly unreadable: ReadonlyMap<string, string>
 }
@@ -90,7 +96,7 @@ async function list(
   { catalog, observed }: ClusterView,
   repository: BackupRepository,
 ): Promise<Listing> {
-  const errors = new Map<string, string>()
+  const errors = new Map<string, NodeError>()
   const unreadable = new Map<string, string>()
   const onUnreadable = (id: string, reason: string): void => void unreadable.set(id, reason)
   const target = backupTargetByName(catalog, repository.Target)
@@ -118,7 +124,7 @@ async function list(
       }
     } catch (error) {
       const isUnused = !used.includes(folder) && isFault(error, 'backup/no-repository')
-      if (!isUnused) errors.set(folder, describeFault(error))
+      if (!isUnused) errors.set(folder, toNodeError(error))
     }
   }
 
@@ -201,7 +207,7 @@ function doubtAbout(backup: Backup, { repository, backups }: Listing): string | 
   const failed = unrestorableOf(repository)
   if (failed === undefined || backup.AtMs < failed.AtMs) return undefined
   const subject = backup.ID === failed.ID ? 'this backup' : `the earlier backup ${failed.ID}`
-  const { why } = readDataError(repository.Outcomes.verify?.Error ?? '')
+  const why = quote(repository.Outcomes.verify?.Error ?? '')
   const verified = backups.find((it) => it.VerifiedAtMs !== undefined && it.ID !== failed.ID)
   const remedy =
     verified && `. The last verified backup is that of --at ${formatRfc3339(verified.AtMs)}`
@@ -278,7 +284,7 @@ export async function chooseBackup(
   readonly backup: ChosenBackup
   readonly warnings: readonly string[]
   /** Why the target could not confirm that it has the backup. */
-  readonly readError: string | undefined
+  readonly readError: NodeError | undefined
 }> {
   const { At, Target, isDump } = query
   if (Target !== undefined && !backupTargetByName(view.catalog, Target)) {
@@ -310,7 +316,11 @@ export async function chooseBackup(
     .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
 
   const warnings = picks.flatMap(({ repository: { Target: on }, errors, passedOver }) => [
-    ...new Set([...errors.values()].map((error) => `cannot read the backups on ${on}: ${error}`)),
+    ...new Set(
+      [...errors.values()].map(
+        (error) => `cannot read the backups on ${on}: ${formatNodeError(error)}`,
+      ),
+    ),
     ...(passedOver
       ? [
           `${on} has a snapshot of ${formatRfc3339(passedOver.AtMs)} that this cluster has not recorded as a backup of ${owner.name}; if you trust it, --at ${passedOver.ID} selects it`,
@@ -327,17 +337,23 @@ export async function chooseBackup(
     const [unread] = listings
       .flatMap(({ repository, errors, unreadable }) => [
         ...errors.values(),
-        ...repository.Backups.filter(matches).flatMap(({ ID }) => unreadable.get(ID) ?? []),
+        ...repository.Backups.filter(matches)
+          .flatMap(({ ID }) => unreadable.get(ID) ?? [])
+          .map((text): NodeError => ({ text })),
       ])
-      .concat(unknown)
+      .concat(unknown.map((text) => ({ text })))
     if (unread !== undefined) {
-      const { why, hint } = readDataError(unread, dataRemedies.seeDoctor)
+      const { why, hint } = readNodeError(unread.text, unread.remedy ?? dataRemedies.seeDoctor)
       throw unavailable(`cannot read the backups of ${owner.name}`, why, hint)
     }
     const lacking = repositories.find(({ Backups }) => Backups.some(matches))
     if (lacking !== undefined) {
       const why = `they are listed, but target ${lacking.Target} does not have them now`
-      throw unavailable(`cannot find the backups of ${owner.name}`, why, dataRemedies.mountTarget)
+      throw unavailable(
+        `cannot find the backups of ${owner.name}`,
+        why,
+        wordRemedy(dataRemedies.mountTarget),
+      )
     }
     const existing = listings.flatMap(({ backups }) => backups)
     const hasAny = At !== undefined && existing.length > 0
@@ -351,14 +367,14 @@ export async function chooseBackup(
   const { repository, backup, doubt } = best
   // After a recovery, only the folder itself tells whether it has a newer backup. A silence must not decide that.
   const firstEpoch = epochOfFolder(folderOf(repository, backup))
-  const [hidden, reason = ''] =
+  const [hidden, error] =
     [...best.errors].find(
       ([it]) => repository.RecoveredFolders?.includes(it) && epochOfFolder(it) >= firstEpoch,
     ) ?? []
   if (hidden !== undefined && !isById) {
     throw unavailable(
       `cannot read the folder ${hidden}, which may have the newest backup of ${owner.name}`,
-      quote(asData(reason)),
+      error && showNodeError(error.text, error.remedy),
       `repeat the command; \`meshctl volume restore ${owner.name} --at ${backup.ID}\` takes the backup of ${formatRfc3339(backup.AtMs)}`,
     )
   }

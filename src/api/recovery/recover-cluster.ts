@@ -1,7 +1,7 @@
 // `POST /mesh/recovery`: gives a new cluster the state of a lost one, from a backup target.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
-import { asData, causeOf, isFault, quote } from '#mesh/base/mesh-error.ts'
+import { causeOf, isFault, quote } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
@@ -204,7 +204,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       'check the address and the credentials, and that this manager can reach the server',
     )
     const refuse = isInterruption(error) ? unavailable : badRequest
-    throw refuse(`cannot read the backups at ${Address}`, quote(asData(why)), hint)
+    throw refuse(`cannot read the backups at ${Address}`, quote(why), hint)
   }
 }
 

@@ -17,6 +17,7 @@ import {
   type Volume,
   type VolumeView,
 } from '#model/volumes/volume.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
@@ -26,7 +27,7 @@ export type RestoreSource = { readonly owner: VolumeView } & (
   | {
       readonly kind: 'backup'
       readonly backup: ChosenBackup
-      readonly readError?: string | undefined
+      readonly readError?: NodeError | undefined
     }
   | { readonly kind: 'copy'; readonly copy: VolumeCopy }
   | { readonly kind: 'empty' }

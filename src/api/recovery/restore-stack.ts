@@ -4,7 +4,6 @@ import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { listOf } from '#model/formats/words.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { readDataError } from '#model/node-errors.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { StackRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
@@ -24,6 +23,7 @@ import {
   volumesNamed,
   type VolumeView,
 } from '#model/volumes/volume.ts'
+import { readNodeError } from '#model/node-errors.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing, unavailable, type ApiError } from '../server/api-error.ts'
 import { snapshotId } from './choose-backup.ts'
@@ -221,7 +221,8 @@ function requireFiles(stack: string, source: RestoreSource): void {
     )
   }
   if (source.readError === undefined) return
-  const { why, hint } = readDataError(source.readError, dataRemedies.seeDoctor)
+  const { text, remedy = dataRemedies.seeDoctor } = source.readError
+  const { why, hint } = readNodeError(text, remedy)
   throw unavailable(`cannot read the backup of ${Volume} on ${Target}`, why, hint)
 }
 

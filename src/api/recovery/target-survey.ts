@@ -1,7 +1,7 @@
 // Compares the saved state of a lost cluster with the folders of its targets. The state may be older than the
 // last backups, as when its own backups failed, so the folders decide what a recovery restores.
 import { nodeId } from '#mesh/base/ids.ts'
-import { asData, describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   includedMountsOf,
@@ -59,7 +59,7 @@ const listTimeoutMs = 45_000
 /** The home of a volume that the state does not know. No node has this id, so its tasks wait. */
 const unknownHome = nodeId('0'.repeat(25))
 
-const reasonOf = (error: unknown): string => quote(asData(describeFault(error)))
+const reasonOf = (error: unknown): string => quote(describeFault(error))
 
 /**
  * Returns the state with what its targets have beyond it: each repository with its later folders, each

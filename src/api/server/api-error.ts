@@ -103,7 +103,7 @@ export const internalError: ErrorBody = {
 export function toErrorBody(error: unknown): ErrorBody | null {
   if (error instanceof ApiError) return error.body
   if (!(error instanceof MeshError)) return null
-  const { code, reason: _reason, hint: _hint, ...details } = error.fault
+  const { code, reason: _reason, hint: _hint, remedy: _remedy, ...details } = error.fault
   // A reason such as `EIO` means little without the other details, which only the message has.
   const hasDetails = Object.keys(details).length > 0
   const { why, hint } = causeOf(error)

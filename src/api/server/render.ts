@@ -57,7 +57,9 @@ export function renderNode(
     Mesh: {
       ...body.Mesh,
       PortConflicts: record?.portConflicts ?? {},
+      PortRemedies: record?.portRemedies,
       NetworkError: record?.networkError,
+      NetworkRemedy: record?.networkRemedy,
       SecretsError: record?.secretsError || undefined,
       BridgeSubnets: record?.bridgeSubnets,
       PublishAddr: record?.publishAddr,

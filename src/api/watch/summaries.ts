@@ -16,7 +16,6 @@ import type { NetworkAddress } from '#model/docker.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
-import { showHostError } from '#model/node-errors.ts'
 import { nodeById, nodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import {
@@ -42,6 +41,8 @@ import {
 import { apiUpdateStatus } from '../services/update-status.ts'
 import { renderTraffic } from '../traffic/render-traffic.ts'
 import { abbreviateImage } from '#model/formats/image-reference.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
+import { showNodeError } from '#model/node-errors.ts'
 
 /** Summarises a node, with its observed state. */
 export function summarizeNode(
@@ -76,11 +77,15 @@ export function summarizeNode(
     Version: MeshVersion || undefined,
     Problems: [
       ...Object.entries(portConflicts).map(
-        ([port, why]) => `port ${port} is closed: ${showHostError(why)}`,
+        ([port, why]) =>
+          `port ${port} is closed: ${showNodeError(why, record?.portRemedies?.[port])}`,
       ),
       // The process runtime never has networks or secrets, which is not a problem of the node.
       ...(node.runtime === 'docker'
-        ? [networkError || [], secretsError || []].flat().map(showHostError)
+        ? [
+            networkError ? showNodeError(networkError, record?.networkRemedy) : [],
+            secretsError ? quote(secretsError) : [],
+          ].flat()
         : []),
     ],
   }

@@ -9,7 +9,7 @@ import type { Socket } from 'node:net'
 import type { Writable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '#mesh/base/clock.ts'
-import { asData, quote } from '#mesh/base/mesh-error.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import { sessionRemedies } from '#model/remedies.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
@@ -96,7 +96,7 @@ export class TaskSession implements Disposable {
         throw refusal(
           502,
           'the exit code of the command is unknown',
-          quote(asData(decodeURIComponent(String(reason)))),
+          quote(decodeURIComponent(String(reason))),
         )
       },
     }
@@ -147,7 +147,7 @@ export class TaskSession implements Disposable {
       status,
       code: sent?.code ?? '',
       what,
-      why: quote(asData(why)),
+      why: quote(why),
       hint,
     })
   }

@@ -5,8 +5,9 @@
 import { closeSync, existsSync, openSync, readFileSync, realpathSync, statSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { dirname } from 'node:path'
-import { errorMessage, orNull, withRemedy } from '#mesh/base/mesh-error.ts'
+import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
 import { hostRemedies } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import {
   changeUser,
   includesCapability,
@@ -99,7 +100,8 @@ if (error === null) {
     ...(nameCopies !== null && { [nameCopiesVariable]: nameCopies }),
     ...(spool !== null && { [spoolVariable]: spool }),
   })
-} else execute({ landlock: 0, hasFilter: false, error }, process.env)
+} else
+  execute({ landlock: 0, hasFilter: false, error: error.text, remedy: error.remedy }, process.env)
 
 /** Returns a path to a folder by way of a descriptor, because the user cannot enter the data directory. */
 function passFolder(path: string | null): string | null {
@@ -118,14 +120,14 @@ function execute(confinement: Confinement, environment: NodeJS.ProcessEnv): void
  * Changes from root to the ingress's user. Returns null after a success. Otherwise the process is
  * still root, and the result says why.
  */
-function becomeUser(user: UserIds): string | null {
+function becomeUser(user: UserIds): NodeError | null {
   const permitted = permittedCapabilities(readThreadStatus())
   // The daemon has the same capabilities, and must be able to kill an ingress that hangs.
   const missing = (['CAP_SETUID', 'CAP_SETGID', 'CAP_KILL'] as const).filter(
     (name) => !includesCapability(permitted, name),
   )
   if (missing.length > 0) {
-    return withRemedy(`meshd lacks ${missing.join(' and ')}`, hostRemedies.grantCapability)
+    return { text: `meshd lacks ${missing.join(' and ')}`, remedy: hostRemedies.grantCapability }
   }
 
   try {
@@ -135,10 +137,10 @@ function becomeUser(user: UserIds): string | null {
     changeUser(user)
     return null
   } catch (cause) {
-    return withRemedy(
-      `it cannot become user ${user.uid}: ${errorMessage(cause)}`,
-      hostRemedies.chooseUser,
-    )
+    return {
+      text: `it cannot become user ${user.uid}: ${errorMessage(cause)}`,
+      remedy: hostRemedies.chooseUser,
+    }
   }
 }
 
@@ -149,7 +151,7 @@ function becomeUser(user: UserIds): string | null {
  *
  * @returns What the user still cannot open, with a remedy. Null if there is nothing.
  */
-function exposeFiles(user: UserIds): string | null {
+function exposeFiles(user: UserIds): NodeError | null {
   const needed = [...new Set(neededPaths)]
   const tun = statSync(tunDevice, { throwIfNoEntry: false })
   // Root may be denied the device too, as in a container.
@@ -174,10 +176,10 @@ function exposeFiles(user: UserIds): string | null {
   return withFileAccessOf(user, () => {
     const path = needed.find((each) => !canOpen(each, 'r'))
     if (path !== undefined) {
-      return withRemedy(`user ${user.uid} cannot read ${path}`, hostRemedies.openPath)
+      return { text: `user ${user.uid} cannot read ${path}`, remedy: hostRemedies.openPath }
     }
     if (!needsTun || canOpen(tunDevice, 'r+')) return null
-    return withRemedy(`user ${user.uid} cannot open ${tunDevice}`, hostRemedies.openTun)
+    return { text: `user ${user.uid} cannot open ${tunDevice}`, remedy: hostRemedies.openTun }
   })
 }
 

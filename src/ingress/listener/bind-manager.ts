@@ -1,6 +1,7 @@
 import type { DriverDeps, LogFields } from '#mesh/base/log.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import { explainBindError } from '#model/bind-error.ts'
+import { wordRemedy } from '#model/remedies.ts'
 import { exhaustionByErrno } from '#platform/io/resource-exhaustion.ts'
 import type { ListenerConfig } from '#wire/tables/route-table.ts'
 import type { BindState } from '#wire/ingress-message.ts'
@@ -215,8 +216,8 @@ export class BindManager {
     if (wasConflict || !isExhaustionCode(code)) this.#hasConflictsChanged = true
     // Resource exhaustion affects all ports at once, so it is logged once.
     if (isExhaustionCode(code) && !this.#logThrottle.shouldLog(code)) return
-    const { what: reason, hint } = explainBindError(code, address)
-    const fields = { ...this.#logFields(address), code, reason, try: hint }
+    const { text: reason, remedy } = explainBindError(code, address)
+    const fields = { ...this.#logFields(address), code, reason, try: wordRemedy(remedy) }
     this.#options.log.warn(fields, 'cannot listen on port; retrying')
   }
 

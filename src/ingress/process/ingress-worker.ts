@@ -3,7 +3,7 @@ import { InvariantError, unreachable } from '#mesh/base/assert.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { DilatedClock } from '#mesh/base/dilated-clock.ts'
 import { HandshakeQueue } from '#mesh/base/handshake-queue.ts'
-import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { CloseCause, Loop } from '#platform/io/loop.ts'
@@ -18,7 +18,6 @@ import { tunnelTimeoutMs, type RouteTable } from '#wire/tables/route-table.ts'
 import { ErrorTable, type IngressErrorEvent } from '#wire/ingress-errors.ts'
 import { failingServersOf, type RefusalReason } from '#wire/ingress-series.ts'
 import { nodeChainOf } from '#mesh/identity/data-path-certificate.ts'
-import { hostRemedies } from '#model/remedies.ts'
 import type { TunnelIdentity } from '#wire/ingress-message.ts'
 import { WorkerDetours } from '../detour/worker-detours.ts'
 import { edgeHandshakeLimits } from '../entry-point/entry-connection.ts'
@@ -622,8 +621,7 @@ export class IngressWorker {
       if (cause instanceof InvariantError) throw cause
       const listener = this.#routes.listener(port, protocol)?.config
       if (listener === undefined) return
-      const message = errorMessage(cause)
-      const error = withRemedy(`cannot be set up: ${message}`, hostRemedies.checkPortLabels)
+      const error = `cannot be set up: ${errorMessage(cause)}`
       this.#deps.send({ kind: 'listener-failed', listener, error })
     }
   }

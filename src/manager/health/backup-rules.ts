@@ -8,9 +8,10 @@ import { backupTargetsOf } from '#model/backup/target.ts'
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
-import { readDataError } from '#model/node-errors.ts'
-import { dataRemedies } from '#model/remedies.ts'
+import { dataRemedies, wordRemedy } from '#model/remedies.ts'
 import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
+import { readNodeError } from '#model/node-errors.ts'
 import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 import {
@@ -85,7 +86,7 @@ function checkUnfinished(report: BackupReport): Finding[] {
   const name = Volume?.Name ?? Name
   const warn = (what: string, error: string | undefined, command: string): Finding[] => {
     const hint = `correct the cause; then run \`meshctl backup ${command} ${name}\``
-    return error === undefined ? [] : warning([name], `${what}: ${readDataError(error).why}`, hint)
+    return error === undefined ? [] : warning([name], `${what}: ${quote(error)}`, hint)
   }
   const of = `of ${name} on target ${Target}`
   const trialError = verify?.Count === 0 ? verify.Error : undefined
@@ -107,7 +108,7 @@ function checkMissing({ Backups, Volume, Name, Target, Status }: BackupReport): 
   return warning(
     ids,
     `target ${Target} lacks ${countOf(ids.length, 'backup')} of ${name}`,
-    `${dataRemedies.mountTarget}; then run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
+    `${wordRemedy(dataRemedies.mountTarget)}; then run \`meshctl backup run ${name}\`; backups that were deleted leave the list after ${maxMissingDays} days`,
   )
 }
 
@@ -121,7 +122,9 @@ function checkNodes(examination: Examination): Finding[] {
   const ofPrograms = relevantProblems(catalog, backupTargetsOf(catalog), reports)
   const problems = observed.flatMap(({ id, name, role, observation }) =>
     [
-      ...ofPrograms.flatMap(({ node, text }) => (node === id ? { text, target: null } : [])),
+      ...ofPrograms.flatMap(({ node, ...error }) =>
+        node === id ? { ...error, target: null } : [],
+      ),
       ...((role === 'manager' && observation.backupProblems) || []),
     ].map((problem) => ({ name, ...problem })),
   )
@@ -133,7 +136,7 @@ function checkNodes(examination: Examination): Finding[] {
     const fallback = store
       ? `check that node ${store} runs, and has the disk with the backups`
       : 'check the route to the target, and its secret if it has one'
-    const { why, hint } = readDataError(text, fallback)
+    const { why, hint } = readNodeError(text, affected[0]?.remedy, fallback)
     const where = store ? { nodes: [store], followsOutage: true } : { nodes: names }
     return { severity: 'warning', ...where, what: `on ${listOf(names)}, ${why}`, hint }
   })
@@ -156,7 +159,7 @@ export function checkBackup(report: BackupReport): Condition[] {
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
   const usualHint = 'correct the cause'
   const { why, hint: remedy } = readBackupProblem(report, usualHint)
-  const hint = remedy === dataRemedies.seeDoctor ? usualHint : remedy
+  const hint = remedy === wordRemedy(dataRemedies.seeDoctor) ? usualHint : remedy
   // Only the error of a run may quote a program. All other causes are meshd's own words.
   const isOfRun = text === Outcomes.backup?.Error || text === Outcomes.verify?.Error
   return [

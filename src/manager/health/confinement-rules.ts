@@ -8,7 +8,7 @@ import type {
 } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { listOf, namesOf } from '#model/formats/words.ts'
-import { readHostError } from '#model/node-errors.ts'
+import { readNodeError } from '#model/node-errors.ts'
 import { asArgument, checkEachNode, gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 
 const privilegesOf = (examination: Examination) =>
@@ -39,7 +39,11 @@ export const confinementCheck: DoctorCheck = {
 
 function checkIngress({ observation: { ingress } }: ObservedNode): Finding[] {
   if (ingress?.isMeantConfined !== true || ingress.uid !== 0) return []
-  const { why, hint: remedy } = readHostError(ingress.error ?? '', 'read the log of meshd')
+  const { why, hint: remedy } = readNodeError(
+    ingress.error ?? '',
+    ingress.remedy,
+    'read the log of meshd',
+  )
   const what = 'the ingress runs as root, so a fault in it exposes the whole node'
   const hint = `${remedy}, and restart meshd; --ingress-user root accepts the risk`
   return [{ severity: 'warning', what, why: ingress.error ? why : 'no reason is known', hint }]

@@ -1,5 +1,5 @@
 // The rules for jobs.
-import { asData, quote, type Problem } from '#mesh/base/mesh-error.ts'
+import { quote, type Problem } from '#mesh/base/mesh-error.ts'
 import { nodesOfServices, type Examination } from '#model/diagnosis/observations.ts'
 import { countOf } from '#model/formats/words.ts'
 import { problemsOfJob, type JobProblems } from '#model/jobs/job-problems.ts'
@@ -72,7 +72,7 @@ function checkJob(
     failed: failed && {
       ...about(failed),
       kind: 'job-failed',
-      why: failed.why && quote(asData(failed.why)),
+      why: failed.why && quote(failed.why),
       detail: detailOfError(failed.why ?? '', '`meshctl doctor`'),
       hint: `read \`meshctl service logs ${name}\`, then run \`meshctl service run ${name}\``,
     },

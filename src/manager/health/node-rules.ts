@@ -1,6 +1,6 @@
 // The rules for each node: its presence, engine, kernel, disk and clock.
 import { nodeId } from '#mesh/base/ids.ts'
-import { asData } from '#mesh/base/mesh-error.ts'
+import { asData, quote } from '#mesh/base/mesh-error.ts'
 import { describeDiskFault, diskFaultOf, diskFaultRemedy } from '#model/cluster/disk-fault.ts'
 import { adviseOnFormerEntry, isFormerEntry } from '#model/cluster/former-entry.ts'
 import { describeRefusedName } from '#model/cluster/node-names.ts'
@@ -22,11 +22,11 @@ import { handoverNote } from '#model/diagnosis/paths.ts'
 import { rootlessEngine, type Finding } from '#model/diagnosis/report.ts'
 import { listOf } from '#model/formats/words.ts'
 import { describeDiskPressure, diskPressureOf, diskPressureRemedy } from '#model/disk/pressure.ts'
-import { readHostError } from '#model/node-errors.ts'
 import { nodesOf, type NodeView } from '#model/node.ts'
 import { hostFaults } from '#model/observed.ts'
 import type { ClusterView, HostFault } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
+import { readNodeError } from '#model/node-errors.ts'
 import {
   checkEachNode,
   gapOf,
@@ -231,7 +231,7 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<F
     yield {
       severity: 'warning',
       what: 'the cleanup of unused images fails, so the disk may fill',
-      why: readHostError(cleanupError).why,
+      why: quote(cleanupError),
       hint: 'read `journalctl -u meshd -u docker` there; `meshctl cluster prune` tries again',
     }
   }
@@ -239,7 +239,7 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<F
     yield {
       severity: 'warning',
       what: 'it cannot keep snapshots of the cluster, so recent changes cannot be undone from it',
-      why: readHostError(snapshotError).why,
+      why: quote(snapshotError),
       hint: 'give its data directory 64 MiB more than a snapshot takes, and check that meshd can write `history` there; meanwhile run `meshctl cluster snapshot save`',
     }
   }
@@ -288,7 +288,7 @@ export function* engineFaults({ engine }: MachineObservation): Generator<Finding
   if (engine?.defect !== undefined) yield defectProblems[engine.defect]
   if (engine === null || engine.error === null) return
   const fallback = 'read `journalctl -u docker` there, and run `systemctl restart docker`'
-  const { why, hint } = readHostError(engine.error, fallback)
+  const { why, hint } = readNodeError(engine.error, engine.remedy, fallback)
   yield {
     severity: 'error',
     what: `the container engine does not respond (${why}), so no task can start or stop`,
@@ -302,7 +302,7 @@ function* standaloneProblems({ observation }: ObservedNode): Generator<Finding> 
     yield {
       severity: 'warning',
       what: 'stand-alone containers that mount the Docker socket do not see the cluster',
-      why: readHostError(error).why,
+      why: quote(error),
       hint: 'let meshd write to DATA_DIR-relay and the engine see it, then create them again',
     }
   }
@@ -370,12 +370,20 @@ export function* kernelProblems(
 
   const { overlayError, secretsError, lacksForwarding, conntrackUsage } = observation.kernel
   if (overlayError !== null && !hasBrokenEngine(observation)) {
-    const cause = readHostError(overlayError, 'read `journalctl -u meshd` there')
+    const cause = readNodeError(
+      overlayError,
+      observation.kernel.overlayRemedy,
+      'read `journalctl -u meshd` there',
+    )
     const severity = hasOverlays ? 'error' : 'warning'
     yield { severity, what: 'overlay networks are not available', ...cause }
   }
   if (secretsError !== null) {
-    const cause = readHostError(secretsError, 'start meshd with --secrets-dir on a tmpfs')
+    const cause = readNodeError(
+      secretsError,
+      undefined,
+      'start meshd with --secrets-dir on a tmpfs',
+    )
     yield { severity: 'warning', what: 'tasks with secrets or configs cannot run', ...cause }
   }
 

@@ -12,7 +12,6 @@ import {
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf, withCause } from '#model/formats/words.ts'
 import { startWatcherCommand } from '#model/edge/settings.ts'
-import { readHostError } from '#model/node-errors.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { asArgument, checkEachNode, distinct, gapOf, type DoctorCheck } from './check.ts'
@@ -219,7 +218,7 @@ function checkAccessLogs(examination: Examination): Finding[] {
     const what = `the access log ${path} ${state}`
     const hint =
       'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks'
-    return [{ ...finding(what, hint), why: readHostError(reason).why }]
+    return [{ ...finding(what, hint), why: quote(reason) }]
   })
 }
 

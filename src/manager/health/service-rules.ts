@@ -1,5 +1,5 @@
 // The rules for services: whether the tasks that should run do.
-import { asData, quote, selectRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, quote, withRemedy } from '#mesh/base/mesh-error.ts'
 import { findAmbiguousNames } from '#model/diagnosis/ambiguous-names.ts'
 import { edgeSettingsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
@@ -503,7 +503,7 @@ function waiting(
   if (overdue === undefined) return pending.length > 0 ? 'recent' : null
   // The error may quote a node's record, so the hint comes from the scheduler itself.
   const hint = explain(service, overdue)?.hint ?? ''
-  const { why } = selectRemedy(overdue.body.Status.Err ?? '', [hint])
+  const why = (overdue.body.Status.Err ?? '').replace(withRemedy('', hint), '')
   return { why: `${countOf(pending.length, 'task')}: ${asData(why)}`, hint, holdMs: assignmentMs }
 }
 

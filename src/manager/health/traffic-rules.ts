@@ -12,9 +12,9 @@ import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf } from '#model/formats/words.ts'
 import { describeClosed } from '#model/diagnosis/filtered-port.ts'
 import { dnsPort } from '#model/network.ts'
-import { readHostError } from '#model/node-errors.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { readNodeError } from '#model/node-errors.ts'
 import {
   asArgument,
   checkEachNode,
@@ -129,7 +129,11 @@ function* portProblems(
   const causeOf = (it: (typeof ports)[number]): string =>
     `${it.isPartlyBound} ${it.bindError?.replace(/(?<![\w.:])\d+(?![\w.:])/g, '')}`
   for (const same of Map.groupBy(unbound, causeOf).values()) {
-    const { why, hint } = readHostError(same[0]?.bindError ?? '', 'see `meshctl ingress ls`')
+    const { why, hint } = readNodeError(
+      same[0]?.bindError ?? '',
+      same[0]?.bindRemedy,
+      'see `meshctl ingress ls`',
+    )
     yield same[0]?.isPartlyBound === true
       ? {
           severity: 'warning',
@@ -198,10 +202,11 @@ export function closedPorts(view: ClusterView, node: NodeView): Verdict[] {
   const record = liveRecordOf(view, node.id)
   if (record?.ingressReady !== true) return [undecided('port-closed', id)]
   const { more: _count, ...reasons } = record.portConflicts
-  const [first] = Object.values(reasons)
+  const [first] = Object.entries(reasons)
   if (first === undefined) return []
+  const [port, reason] = first
   const what = `node ${node.name} cannot open port ${listOf(Object.keys(reasons))}`
-  const cause = readHostError(first, 'see `meshctl ingress ls` there')
+  const cause = readNodeError(reason, record.portRemedies?.[port], 'see `meshctl ingress ls` there')
   // It is a warning, because the port may be open on the node's other addresses.
   return [{ kind: 'port-closed', id, subject: node.name, severity: 'warning', what, ...cause }]
 }

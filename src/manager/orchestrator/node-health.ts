@@ -3,7 +3,6 @@ import { parseHostPort } from '#mesh/base/host-port.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { explainCutOff, findUnreachableManagers, isOutboundOnly } from '#model/diagnosis/paths.ts'
 import { nodeById } from '#model/node.ts'
-import { showHostError } from '#model/node-errors.ts'
 import {
   isPresent,
   presenceOf,
@@ -11,6 +10,7 @@ import {
   type NodeRecord,
   type Observed,
 } from '#model/observed.ts'
+import { showNodeError } from '#model/node-errors.ts'
 
 /** How long a live node's engine or data path may be unusable before the node is Down. */
 export const unhealthyTimeoutMs = 30_000
@@ -22,11 +22,11 @@ const maxNames = 3
 export type NodeFaults = ReadonlyMap<NodeId, string>
 
 /** The reason to show for a node whose engine is not ready. The node's own words are quoted. */
-export function engineFaultOf({ phase, message }: NodeRecord): string {
+export function engineFaultOf({ phase, message, engineRemedy }: NodeRecord): string {
   if (phase === 'stopping') return 'this node is being stopped'
   if (phase === 'starting') return 'the container engine has not responded yet'
   if (message === '') return 'the container engine is unavailable'
-  return `the container engine does not respond: ${showHostError(message)}`
+  return `the container engine does not respond: ${showNodeError(message, engineRemedy)}`
 }
 
 /** Finds the live nodes whose engine, ingress or data path is unusable at this moment. */
@@ -129,5 +129,8 @@ function describeUnreachable(view: ClusterView, node: NodeId, from: readonly str
   return `${others} cannot reach its data path ${address}/tcp: ${hint}`
 }
 
-const bindError = (record: NodeRecord | undefined, address: string): string | undefined =>
-  record?.portConflicts[String(parseHostPort(address)?.port)]
+function bindError(record: NodeRecord | undefined, address: string): string | undefined {
+  const port = String(parseHostPort(address)?.port)
+  const reason = record?.portConflicts[port]
+  return reason && showNodeError(reason, record?.portRemedies?.[port])
+}

@@ -17,7 +17,8 @@ import {
   normalizeArchitecture,
   parseConstraint,
 } from '#model/cluster/constraint.ts'
-import { showHostError } from '#model/node-errors.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
+import { showNodeError } from '#model/node-errors.ts'
 import { claimGenericResources, type GenericClaim } from './generic-resources.ts'
 import type { NodeInfo } from './node-info.ts'
 
@@ -278,7 +279,10 @@ function checkNetworks(
     'overlay networks need a meshd that runs as root, /dev/net/tun, nftables and conntrack'
   const { networkError, usableNetworks = [] } = record
   if (networkError !== undefined && !spec.overlayIds.every((id) => usableNetworks.includes(id))) {
-    return { reason: `no overlay networks (${showHostError(networkError)})`, hint }
+    return {
+      reason: `no overlay networks (${showNodeError(networkError, record.networkRemedy)})`,
+      hint,
+    }
   }
 
   for (const id of spec.overlayIds) {
@@ -325,7 +329,7 @@ function checkAddresses({ allocator }: Candidate, { spec }: TaskRequirements): C
 function checkSecrets({ record }: Candidate, { spec }: TaskRequirements): CheckResult {
   if (!record?.secretsError || referencesOf(spec.settings).length === 0) return null
   return {
-    reason: `no secrets or configs (${showHostError(record.secretsError)})`,
+    reason: `no secrets or configs (${quote(record.secretsError)})`,
     hint: 'start meshd with --secrets-dir set to a tmpfs that the engine sees under the same path',
   }
 }

@@ -2,7 +2,7 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { isInFuture } from '#mesh/base/clock.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, withRemedy } from '#mesh/base/mesh-error.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import {
   stackRestoreState,
@@ -19,7 +19,7 @@ import {
 import { transferRecordOf } from '#model/volumes/transfer-report.ts'
 import { firstIdOf, replicaName, type DrainState, type Transfer } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
-import { dataRemedies } from '#model/remedies.ts'
+import { dataRemedies, wordRemedy, type Remedy } from '#model/remedies.ts'
 import { nameOf } from '../homes/home-store.ts'
 import type { HomeStore } from '../homes/kept-mounts.ts'
 import { findAwaitedMember } from './awaited-member.ts'
@@ -30,7 +30,12 @@ type Step =
   /** `change` is applied to the transfer of each volume. */
   | { readonly kind: 'update'; readonly change: (transfer: Transfer) => Transfer }
   /** The transfer fails. With `isSourceFault`, no other destination would do better. */
-  | { readonly kind: 'fail'; readonly error: string; readonly isSourceFault?: boolean | undefined }
+  | {
+      readonly kind: 'fail'
+      readonly error: string
+      readonly remedy?: Remedy | undefined
+      readonly isSourceFault?: boolean | undefined
+    }
 
 /** Tasks stay stopped for at most this long, or for twice the time of the pre-copy. */
 const minHoldLimitMs = 15 * 60_000
@@ -85,7 +90,7 @@ function releaseRestoredStacks({ catalog, volumes }: HomeStore): void {
   }
 }
 
-const fail = (error: string, isSourceFault = false): Step => ({
+const fail = (error: string, isSourceFault = false): Step & { kind: 'fail' } => ({
   kind: 'fail',
   error,
   isSourceFault,
@@ -102,7 +107,9 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   if (destination.runtime !== 'docker') return fail(`${nameOf(store, To)} has no container engine`)
 
   const isInterrupted = record?.stage === 'failed' && record.isInterrupted === true
-  if (record?.stage === 'failed' && !isInterrupted) return fail(record.error, record.isSourceFault)
+  if (record?.stage === 'failed' && !isInterrupted) {
+    return { ...fail(record.error, record.isSourceFault), remedy: record.remedy }
+  }
   const isInstalled = record?.stage === 'installed' && Phase !== 'copying'
   if (isInstalled && Phase === 'installing' && volumes.some(({ home }) => home === To)) {
     return { kind: 'complete' }
@@ -113,7 +120,8 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   if (Phase === 'copying' && Cause === 'drain' && !isDrained) return fail('the drain has ended')
   if (isGone(store, To)) return waitFor(pass, running, To, 'is down')
   const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
-  if (misfit !== null && !misfit.isTransient) return fail(misfit.error)
+  if (misfit !== null && !misfit.isTransient)
+    return { ...fail(misfit.error), remedy: misfit.remedy }
   if (isInstalled) return { kind: 'complete' }
 
   if (Cause !== 'failover' && home !== null && isGone(store, home)) {
@@ -216,7 +224,7 @@ function hasPassed(store: HomeStore, since: string, limitMs: number): boolean {
 function findMisfit(
   pass: TransferPass,
   { transfer: { To }, volumes }: RunningTransfer,
-): { readonly error: string; readonly isTransient: boolean } | null {
+): { readonly error: string; readonly remedy?: Remedy; readonly isTransient: boolean } | null {
   const { store } = pass
   const [first] = volumes
   if (first === undefined) return null
@@ -227,11 +235,8 @@ function findMisfit(
   }
   const rejection = checkDestination(pass, To, group)
   if (rejection === null) return null
-  const error = withRemedy(
-    `${nameOf(store, To)} cannot run ${rejection.reason}`,
-    dataRemedies.fitNode,
-  )
-  return { error, isTransient: rejection.filter === 'readiness' }
+  const error = `${nameOf(store, To)} cannot run ${rejection.reason}`
+  return { error, remedy: dataRemedies.fitNode, isTransient: rejection.filter === 'readiness' }
 }
 
 /**
@@ -266,12 +271,12 @@ function apply(store: HomeStore, body: Volume, transfer: Transfer, step: Step): 
   const { timestamp } = store
   if (step.kind === 'update') return { ...body, Transfer: step.change(transfer) }
   if (step.kind !== 'fail') return completeTransfer(store.catalog, body, transfer, timestamp)
-  const failed = failTransfer(body, step.error, timestamp)
+  const failed = failTransfer(body, step.error, timestamp, step.remedy)
   if (transfer.Cause !== 'drain') return failed
   const Failures = (body.Drain?.Failures ?? 0) + 1
   const tried = step.isSourceFault ? store.nodes().map(({ id }) => id) : [transfer.To]
   const Drain: DrainState = {
-    Reason: step.error,
+    Reason: withRemedy(asData(step.error), wordRemedy(step.remedy)),
     Tried: [...new Set([...(body.Drain?.Tried ?? []), ...tried])],
     Failures,
     RetryAt: formatRfc3339(store.nowMs + backoffMs(Failures - 1, firstRetryMs, maxRetryMs)),

@@ -5,6 +5,7 @@ import { diagnoseMachine } from '#manager/health/machine-rules.ts'
 import { startReachabilityResponder } from '#mesh/transport/control/reachability.ts'
 import type { DoctorReport, Finding } from '#model/diagnosis/report.ts'
 import { observeMachine } from '#node/doctor/observe-node.ts'
+import { networkErrorOf } from '#node/network/host-faults.ts'
 import { findRefusedRules } from '#node/network/host-support.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import type { Config } from '../config/config.ts'
@@ -18,8 +19,8 @@ export async function checkMachine(
   const { dataDir, controlPort, gossipPort, dataPathPort } = config
   const portProblems = await tryPorts(config)
   const parts = { ...engineReadersOf(engine), dataDir, clock, networks: () => null }
-  const networkError = engine && (await findRefusedRules())
-  return diagnoseMachine(await observeMachine(parts, networkError ? { networkError } : {}), {
+  const refusal = engine && (await findRefusedRules())
+  return diagnoseMachine(await observeMachine(parts, refusal ? networkErrorOf(refusal) : {}), {
     ports: `${controlPort}/tcp, ${gossipPort}/tcp, ${gossipPort}/udp and ${dataPathPort}/tcp`,
     portProblems,
     availableMib: Math.floor(process.availableMemory() / 2 ** 20),

@@ -11,6 +11,7 @@ import {
 import { ApiError } from '#api/server/api-error.ts'
 import { invalidArgument } from '#api/server/swarm-errors.ts'
 import { explainBindError } from '#model/bind-error.ts'
+import { wordRemedy } from '#model/remedies.ts'
 
 /**
  * The text for a fault: what failed, why, and what to try. The default of `why` is the fault's
@@ -266,7 +267,7 @@ function bindRemedyOf(fault: Fault): string | null {
     return missingAddressRemedy(fault['purpose'] === 'metrics' ? '--metrics-addr' : '--listen-addr')
   }
   const port = Number(fault['port'] ?? asText(fault['address']).split(':').at(-1))
-  return explainBindError(code, { host: asText(fault['host']), port }).hint
+  return wordRemedy(explainBindError(code, { host: asText(fault['host']), port }).remedy)
 }
 
 const missingAddressRemedy = (flag: string): string =>

@@ -1,43 +1,35 @@
 // Reads why a backup has failed, for the doctor, the alerts and the clients.
-import { splitRemedy, type Cause } from '#mesh/base/mesh-error.ts'
-import { readDataError } from '../node-errors.ts'
-import { unreadableRemedy, volumeRemedies } from '../remedies.ts'
-import { folderOf, type BackupRepository } from './repository.ts'
+import type { Cause } from '#mesh/base/mesh-error.ts'
+import { readNodeError } from '../node-errors.ts'
+import { dataRemedies } from '../remedies.ts'
+import { folderOf, runErrorOf, type BackupRepository, type RunError } from './repository.ts'
 
-type Repository = Pick<
-  BackupRepository,
-  'Name' | 'Volume' | 'Backups' | 'Outcomes' | 'Interruptions'
->
+type Repository = Pick<BackupRepository, 'Name' | 'Backups' | 'Outcomes'>
 
-/**
- * Splits the error text of a backup run into its cause and a hint. The names in the hint come from
- * the repository in the catalog.
- */
+/** Reads the error of a backup run as its cause and a hint. */
 export function readRunError(
-  error: string,
+  { Error, Remedy }: RunError,
   repository: Repository,
   fallback = '',
 ): Required<Cause> {
-  const { Volume, Backups } = repository
-  const unreadable = Backups.filter(({ IsUnreadable }) => IsUnreadable)
-  return readDataError(error, fallback, [
-    ...(Volume ? Object.values(volumeRemedies(Volume.Name)) : []),
-    ...unreadable.map((backup) => unreadableRemedy(folderOf(repository, backup), backup.ID)),
-  ])
+  const { why, hint } = readNodeError(Error, Remedy, fallback)
+  const unreadable = repository.Backups.find(({ IsUnreadable }) => IsUnreadable)
+  if (Remedy?.code !== dataRemedies.checkUnreadable.code || !unreadable) return { why, hint }
+
+  // Only the catalog may name a file to delete, because a worker could name a good backup.
+  const file = `${folderOf(repository, unreadable)}/snapshots/${unreadable.ID}*`
+  return { why, hint: `${hint}, and delete its file ${file}, which prevents pruning` }
 }
 
 /**
- * Splits the `Problem` of a backup's report into its cause and a hint. The text is the error of a
- * run, or else a manager's own words.
+ * Reads the `Problem` of a backup's report as its cause and a hint. It is the error of a run, or
+ * else a manager's own words.
  */
 export function readBackupProblem(
-  report: Repository & { readonly Problem?: string },
+  report: Repository & { readonly Problem?: string; readonly Hint?: string | undefined },
   fallback = '',
 ): Required<Cause> {
-  const { Problem = '', Outcomes, Interruptions = {} } = report
-  const runs = [...Object.values(Outcomes), ...Object.values(Interruptions)]
-  const isOfRun = runs.some(({ Error }) => Error === Problem)
-  if (isOfRun) return readRunError(Problem, report, fallback)
-  const [why, hint] = splitRemedy(Problem, fallback)
-  return { why, hint }
+  const { Problem = '', Hint = fallback, Outcomes } = report
+  const error = runErrorOf(Object.values(Outcomes).find(({ Error }) => Error === Problem))
+  return error ? readRunError(error, report, fallback) : { why: Problem, hint: Hint }
 }

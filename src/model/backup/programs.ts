@@ -1,6 +1,7 @@
 // The versions of rsync, restic and rclone that meshd supports.
-import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { BackupTarget } from './target.ts'
+import { namedRemedy, type Remedy } from '../remedies.ts'
+import type { NodeError } from '../node-errors.ts'
 
 /** For each use of a program, the oldest version that works, and what is wrong with the earlier ones. */
 export const programNeeds = {
@@ -25,23 +26,22 @@ export const programNeeds = {
 /** A purpose for which meshd needs an external program in a minimum version. */
 export type ProgramNeed = keyof typeof programNeeds
 
-/**
- * The programs that are missing or too old on a node, each with the problem and its remedy as a
- * text of `withRemedy`.
- */
-export type ProgramProblems = { readonly [Need in ProgramNeed]?: string | undefined }
+/** The programs that are missing or too old on a node, each with its problem. */
+export type ProgramProblems = { readonly [Need in ProgramNeed]?: string | undefined } & {
+  readonly remedies?: { readonly [Need in ProgramNeed]?: Remedy | undefined } | undefined
+}
 
 /** Whether `version` is `minVersion` or later. Both have the form `1.2.3`. */
 export const isAtLeast = (version: string, minVersion: string): boolean =>
   version.localeCompare(minVersion, 'en', { numeric: true }) >= 0
 
 /** Returns why a version does not meet a need, or null. */
-export function explainVersion(need: ProgramNeed, version: string): Problem | null {
+export function explainVersion(need: ProgramNeed, version: string): NodeError | null {
   const { program, minVersion, flaw } = programNeeds[need]
   if (isAtLeast(version, minVersion)) return null
   return {
-    what: `${program} ${version} is too old, and ${flaw}`,
-    hint: `install ${program} ${minVersion} or later from its own site into /usr/local/bin`,
+    text: `${program} ${version} is too old, and ${flaw}`,
+    remedy: namedRemedy('upgrade', program, minVersion),
   }
 }
 

@@ -2,6 +2,8 @@
 // and the run that a node is to perform on them. It holds no password.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import type { NodeError } from '../node-errors.ts'
+import type { Remedy } from '../remedies.ts'
 import { memoize, newObject, typedBody } from '../catalog-object.ts'
 import type { ContainerSettings } from '../container-spec.ts'
 import type { ResourceLimits } from '../task-spec.ts'
@@ -122,8 +124,7 @@ export interface BackupRun {
    * Present in the second step of a backup, whose `Node` is a manager. It confirms the newest backup
    * and removes expired ones. With `Error` the snapshot is incomplete, and only that is removed.
    */
-  readonly Pruning?: {
-    readonly Error?: string
+  readonly Pruning?: Partial<RunError> & {
     /** Why no snapshot was stored. The step removes what has expired all the same, to make room. */
     readonly Upload?: UploadFailure
     /**
@@ -186,20 +187,37 @@ export const trialSettings = [
   'Ulimits',
 ] as const
 
+/** What went wrong in a run, and what to try. */
+export interface RunError {
+  readonly Error: string
+  readonly Remedy?: Remedy | undefined
+}
+
+/** Converts a node's error to the fields of a run's result. */
+export const toRunError = ({ text, remedy }: NodeError): RunError => ({
+  Error: text,
+  ...(remedy && { Remedy: remedy }),
+})
+
+/** Returns only the error of a result with its remedy, or undefined if it has none. */
+export const runErrorOf = ({ Error, Remedy }: Partial<RunError> = {}): RunError | undefined =>
+  Error === undefined ? undefined : toRunError({ text: Error, remedy: Remedy })
+
 /** How the last run of an action ended. */
 export interface BackupOutcome {
   readonly RunID: string
   readonly EndedAtMs: number
   /** Whether the run succeeded. `empty`: there was no data, so nothing was stored. */
   readonly Result: 'succeeded' | 'failed' | 'empty'
-  /** What went wrong, and what to try. A run that succeeded has one if its cleanup failed, or found earlier backups missing. */
+  /** What went wrong. A run that succeeded has one if its cleanup failed, or found earlier backups missing. */
   readonly Error?: string
+  readonly Remedy?: Remedy | undefined
   /** The number of runs in a row that did not succeed, this one included. */
   readonly Failures: number
 }
 
 /** The last run of an action was interrupted. It has no outcome, and the leader repeats it. */
-export interface RunInterruption {
+export interface RunInterruption extends RunError {
   readonly RunID: string
   readonly AtMs: number
   /**
@@ -207,7 +225,6 @@ export interface RunInterruption {
    * restore.
    */
   readonly Count: number
-  readonly Error: string
 }
 
 /** The body of a `backup-repository` object. It outlives its volume, but not its target. */

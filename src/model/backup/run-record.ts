@@ -42,7 +42,7 @@ export function runRecordKey(
 }
 
 /** How a run ended for one repository. */
-export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error'> {
+export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error' | 'Remedy'> {
   /** Of a trial restore: the newest backup has passed all its checks. */
   readonly IsVerified?: true
   /** The failure says nothing about the data, and the run may be repeated. */

@@ -1,9 +1,9 @@
 // Compares a new backup with its predecessor. A dump whose failure the shell has hidden, and a database
 // that was initialized again, both succeed and differ from a good backup only in their size.
-import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '../formats/units.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
 import { isShrunken, type Backup, type BackupRepository } from './repository.ts'
+import type { Cause } from '#mesh/base/mesh-error.ts'
 
 /**
  * Size above which a backup is compared with its successor. Smaller backups vary too much for a
@@ -68,15 +68,15 @@ export function withAcceptedSize(body: BackupRepository): BackupRepository {
 export const describeShrinkage = ({ Bytes = 0, ShrunkFromBytes = 0 }: Backup): string =>
   `${humanBytes(Bytes)}, after ${humanBytes(ShrunkFromBytes)} before`
 
-/** Returns the problem of a repository whose newest backup is shrunken, as a text of `withRemedy`. */
+/** Returns the problem of a repository whose newest backup is shrunken. */
 export function explainShrinkage({
   Backups: [newest],
   Volume,
   Name,
-}: Pick<BackupRepository, 'Backups' | 'Volume' | 'Name'>): string | undefined {
+}: Pick<BackupRepository, 'Backups' | 'Volume' | 'Name'>): Required<Cause> | undefined {
   if (newest === undefined || !isShrunken(newest)) return undefined
-  return withRemedy(
-    `backup ${newest.ID} has only ${describeShrinkage(newest)}; it is stored, and the last large one is kept`,
-    `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept backup:size\`${newest.Bytes === 0 ? '; for a queue, set mesh.backup.size-check=false' : ''}`,
-  )
+  return {
+    why: `backup ${newest.ID} has only ${describeShrinkage(newest)}; it is stored, and the last large one is kept`,
+    hint: `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept backup:size\`${newest.Bytes === 0 ? '; for a queue, set mesh.backup.size-check=false' : ''}`,
+  }
 }

@@ -1,8 +1,8 @@
 // Which nodes can enforce the rules on calls, and which services need such a node.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { showNodeError } from '../node-errors.ts'
 import { getBody } from '../catalog-object.ts'
 import { callersLabel } from '../labels/callers-label.ts'
-import { showHostError } from '../node-errors.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import type { ClusterView, NodeRecord } from '../observed.ts'
 import { serviceById, servicesOf, type ServiceView } from '../service.ts'
@@ -13,7 +13,9 @@ import { callerIdentityOf, callPolicyOf } from './call-policy.ts'
 /** Returns why a node cannot enforce guards, or null if no reason is known. */
 export function whyCannotEnforce(node: NodeView, record: NodeRecord | undefined): string | null {
   if (node.runtime === 'process') return 'runtime process has no networks'
-  return record?.guardError === undefined ? null : showHostError(record.guardError)
+  return record?.guardError === undefined
+    ? null
+    : showNodeError(record.guardError, record.guardRemedy)
 }
 
 /** Names a node that has a task of the service and cannot enforce guards, with the reason. Null if there is none. */

@@ -15,13 +15,13 @@ import type { ApiImage } from '../responses/images.ts'
 import { servicesOf } from '../service.ts'
 import { tasksOfService } from '../task.ts'
 import { countOf, namesOf } from '../formats/words.ts'
+import type { Remedy } from '../remedies.ts'
+import type { NodeError } from '../node-errors.ts'
 
 /** Why a manager cannot use a backup target. */
-export interface TargetProblem {
+export interface TargetProblem extends NodeError {
   /** The name of the target. */
   readonly target: string
-  /** A text of `withRemedy`. */
-  readonly text: string
 }
 
 /** The four cluster ports, by default 2377/tcp, 7946/tcp, 7946/udp and 4789/tcp. */
@@ -62,8 +62,9 @@ export interface PortObservation {
   readonly port: string
   /** The name of its service. Empty for an entry point of the edge. */
   readonly service: string
-  /** Why it is not bound, with a remedy. */
+  /** Why it is not bound. */
   readonly bindError: string | null
+  readonly bindRemedy?: Remedy | undefined
   /** The port is bound on some of its addresses, and `bindError` concerns only the others. */
   readonly isPartlyBound?: boolean
   /** No connection was tried, because it would count as a client of a service with `mesh.sleep`. */
@@ -173,8 +174,9 @@ export interface IngressPrivileges {
   readonly hasLandlock: boolean
   /** Whether its io_uring rings are restricted so that they cannot open a socket. */
   readonly hasRestrictedRings: boolean
-  /** Why it is still root, with a remedy. */
+  /** Why it is still root. */
   readonly error: string | null
+  readonly remedy?: Remedy | undefined
 }
 
 /** The processes of meshd that run for long. An `old ingress` was replaced, and still has connections. */
@@ -246,11 +248,13 @@ export interface NodeObservation {
   readonly engine: {
     readonly version: string
     readonly error: string | null
+    readonly remedy?: Remedy | undefined
     readonly defect?: EngineDefect
   } | null
   readonly kernel: {
     /** Why the node cannot run overlay networks, with a remedy. */
     readonly overlayError: string | null
+    readonly overlayRemedy?: Remedy | undefined
     readonly secretsError: string | null
     /** The node has overlay networks, but `net.ipv4.ip_forward` is 0. */
     readonly lacksForwarding: boolean

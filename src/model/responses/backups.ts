@@ -74,6 +74,8 @@ export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' |
   readonly Status: BackupStatus
   /** What is wrong. Present exactly if the status is an error. */
   readonly Problem?: string
+  /** What to try, if `Problem` is in a manager's own words. The error of a run has its `Remedy`. */
+  readonly Hint?: string | undefined
   /** Why no run can start or go on now, such as a home that is down. */
   readonly Obstacle?: Problem
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }

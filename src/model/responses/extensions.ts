@@ -5,6 +5,7 @@ import type { RouterDeclaration } from '../edge/declarations.ts'
 import type { EdgeSettings } from '../edge/settings.ts'
 import type { CreateResult, WriteResult } from './objects.ts'
 import type { CodedWarning } from '../warnings.ts'
+import type { Remedy } from '../remedies.ts'
 
 /** An entry of `GET /mesh/ingress`: the published ports of one node. */
 export interface ApiIngress extends IngressReport {
@@ -57,6 +58,8 @@ export interface ApiIngressPort {
   /** The number of tasks that can receive traffic. */
   readonly Tasks: number
   readonly Warnings: readonly string[]
+  /** The remedy for the first warning, if that is an error. */
+  readonly Remedy?: Remedy | undefined
 }
 
 /** Which requests reach the targets of a router. Only a router that is served has these fields. */

@@ -11,6 +11,7 @@ import type {
 import type { DataSpec } from '../secrets/data-object.ts'
 import type { ApiTraffic } from './traffic.ts'
 import type { ResponseWarnings } from '../warnings.ts'
+import type { Remedy } from '../remedies.ts'
 
 type Labels = Readonly<Record<string, string>>
 
@@ -28,8 +29,10 @@ export interface ApiNode extends ApiObject, Omit<Node, 'ManagerStatus'> {
   readonly Mesh: Node['Mesh'] & {
     /** Published ports that the node could not bind, with the reason. */
     readonly PortConflicts: Readonly<Record<string, string>>
+    readonly PortRemedies?: Readonly<Record<string, Remedy | undefined>> | undefined
     /** Why the node takes no tasks with overlay networks. */
     readonly NetworkError: string | undefined
+    readonly NetworkRemedy?: Remedy | undefined
     /** Why the node takes no tasks with secrets or configs. */
     readonly SecretsError: string | undefined
     /** Its new ingress has not taken over yet. `meshctl node upgrade` waits for that. */

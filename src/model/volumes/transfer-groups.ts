@@ -1,6 +1,7 @@
 // Which volumes move together, and how their transfer begins and ends.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
+import type { Remedy } from '../remedies.ts'
 import { typedBody } from '../catalog-object.ts'
 import { nodeById } from '../node.ts'
 import { taskRecordOf, type ClusterView, type Observed } from '../observed.ts'
@@ -153,9 +154,17 @@ export function failTransfer(
   { Transfer: transfer, ...body }: Volume,
   error: string,
   EndedAt: string,
+  remedy?: Remedy,
 ): Volume {
   if (transfer === undefined) return body
-  return { ...body, LastTransfer: { ...outcomeOf(transfer, EndedAt), Error: error } }
+  return {
+    ...body,
+    LastTransfer: {
+      ...outcomeOf(transfer, EndedAt),
+      Error: error,
+      ...(remedy && { Remedy: remedy }),
+    },
+  }
 }
 
 function outcomeOf({ Id, To, Cause, Resumed }: Transfer, EndedAt: string): TransferOutcome {

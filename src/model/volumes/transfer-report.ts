@@ -1,8 +1,8 @@
 // What operators see of transfers: in the response of `GET /mesh/volumes`, and in `node ls`.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { formatCause } from '#mesh/base/mesh-error.ts'
+import { showNodeError } from '../node-errors.ts'
+import type { Remedy } from '../remedies.ts'
 import { humanBytes } from '../formats/units.ts'
-import { readDataError } from '../node-errors.ts'
 import { nodeById } from '../node.ts'
 import type { ClusterView, Observed, TransferRecord } from '../observed.ts'
 import { stackRestoreState } from './stack-restore.ts'
@@ -38,6 +38,7 @@ export interface TransferReport {
   readonly LastTransfer?: Pick<TransferProgress, 'ID' | 'Cause' | 'To'> & {
     readonly EndedAt: string
     readonly Error: string | undefined
+    readonly Remedy?: Remedy
   }
   /** The restore of a stack that keeps the volume's tasks stopped. */
   readonly StackRestore?: {
@@ -73,6 +74,7 @@ export function reportTransfers(view: ClusterView, { body, home }: VolumeView): 
         To: nameOf(view, last.To),
         EndedAt: last.EndedAt,
         Error: last.Error,
+        ...(last.Remedy && { Remedy: last.Remedy }),
       },
     }),
     ...(hold && {
@@ -100,7 +102,7 @@ function progressOf(view: ClusterView, transfer: Transfer, home: NodeId | null):
   const amount =
     Step === 'copying' && TotalBytes > 0 ? `, ${percent} % of ${humanBytes(TotalBytes)}` : ''
   const what = Source.Kind === 'node' ? `moving to ${To}` : `restoring on ${To}`
-  const Summary = `${what}: ${Step}${amount}${error === '' ? '' : ` (${formatCause(readDataError(error))})`}`
+  const Summary = `${what}: ${Step}${amount}${error === '' ? '' : ` (${showNodeError(error, record?.remedy)})`}`
   return { ID, Cause, To, StartedAt, HeldAt, Step, CopiedBytes, TotalBytes, Summary }
 }
 

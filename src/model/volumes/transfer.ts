@@ -1,6 +1,7 @@
 // The state of a move, a restore or a failover. The leader advances it in the catalog, and the
 // destination reports its work by gossip. Field names are stored, or sent to other nodes.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { Remedy } from '../remedies.ts'
 import { jsonEqual } from '../json-equal.ts'
 
 /**
@@ -100,6 +101,7 @@ export interface TransferOutcome extends Pick<Transfer, 'Id' | 'To' | 'Cause'> {
   readonly EndedAt: string
   /** Why the transfer failed. Absent if it succeeded. */
   readonly Error?: string
+  readonly Remedy?: Remedy
 }
 
 /** A replica with its own volume that is away, so that a drain stops no other replica of its service. */

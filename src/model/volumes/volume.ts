@@ -7,11 +7,11 @@ import type {
   Change,
   StoredObject,
 } from '#mesh/catalog/types.ts'
+import { namedRemedy, type Remedy } from '../remedies.ts'
 import { memoize, newObject, putChange, typedBody } from '../catalog-object.ts'
 import type { Observed, VolumeRecord } from '../observed.ts'
 import type { TaskView } from '../task.ts'
 import type { TransferFields } from './transfer.ts'
-import { volumeRemedies } from '../remedies.ts'
 
 /** The body of a `volume` object. Its id is random, because one name can have several homes. */
 export interface Volume extends TransferFields {
@@ -168,7 +168,7 @@ export interface DataFault {
   /** What brings the data back without a restore. */
   readonly repair?: string
   /** The hint that a node gives, which does not know the volume's other copies. */
-  readonly hint: string
+  readonly remedy: Remedy
 }
 
 /**
@@ -183,10 +183,10 @@ export function findDataFault(volume: VolumeView, record: VolumeRecord): DataFau
   const ofFolder = marker?.id === id ? findFolderFault(volume, record) : null
   if (ofFolder !== null) return ofFolder
   if ((exists && isOpaque === true) || (marker?.id === id && marker.epoch >= epoch)) return null
-  const hint = volumeRemedies(name).inspect
-  if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, hint }
+  const remedy = namedRemedy('inspectVolume', name)
+  if (marker?.id === id) return { kind: 'outdated', text: `volume ${name} has older data`, remedy }
   const text = `volume ${name} was deleted${exists ? ' and created again' : ''}`
-  return { kind: 'deleted', text, hint }
+  return { kind: 'deleted', text, remedy }
 }
 
 /**
@@ -197,18 +197,22 @@ function findFolderFault(
   { name, epoch, body }: VolumeView,
   record: VolumeRecord,
 ): DataFault | null {
-  const { awaitUndo, mountDisk } = volumeRemedies(name)
   if (record.isUnconfirmed === true && record.marker?.epoch !== epoch) {
     const text = `a failed restore of volume ${name} is not undone yet`
     const repair = "mount its disk if it has one, and wait; that node's log says what hinders it"
-    return { kind: 'incomplete', text, repair, hint: awaitUndo }
+    return { kind: 'incomplete', text, repair, remedy: namedRemedy('awaitUndo', name) }
   }
   if (record.isOtherFolder !== true) return null
   // The text reaches the catalog, so it has no path from a record.
   const folder = body.Device ?? (record.device ? 'its device' : `volumes/${name}/_data`)
   const text = `volume ${name} is empty, because ${folder} is not the folder that had its data`
   const repair = 'mount its disk, and the task starts by itself'
-  return { kind: 'unmounted', text, repair, hint: mountDisk }
+  return {
+    kind: 'unmounted',
+    text,
+    repair,
+    remedy: namedRemedy('mountDisk', name),
+  }
 }
 
 /**

@@ -105,8 +105,8 @@ export class Agent {
         this.#oomMonitor?.check()
         for (const controller of this.#controllers.values()) void controller.refreshIfGone()
       },
-      onUnhealthy: (reason) => {
-        this.status.setEngineDown(reason)
+      onUnhealthy: (error) => {
+        this.status.setEngineDown(error)
         this.#secretsCheckDueMs = 0
         this.#startProcessChecks()
         this.#oomMonitor?.check()

@@ -1,5 +1,4 @@
 import type { NodeId } from '#mesh/base/ids.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { ContainerRequest, OverlayAttachment } from '../containers/container-engine.ts'
 import { containerName, expandContainer, templateContext } from '#model/container-template.ts'
 import type { NodeDescription } from '#model/docker.ts'
@@ -20,7 +19,7 @@ export interface NodeContext {
 /** A container request, or the reason why the spec cannot run, such as a malformed template. */
 export type ContainerRequestResult =
   | { readonly kind: 'request'; readonly request: ContainerRequest }
-  | { readonly kind: 'malformed'; readonly problem: string }
+  | { readonly kind: 'malformed'; readonly problem: string; readonly hint?: string }
 
 /** Translates a task into the request for its container, and expands the spec's templates. */
 export function containerRequest(task: TaskView, context: NodeContext): ContainerRequestResult {
@@ -28,7 +27,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
   const looped = loopedPortOf(task)
   if (looped !== undefined) {
     const cause = `on the host's network, the task and the ingress cannot both listen on port ${looped}`
-    return { kind: 'malformed', problem: withRemedy(cause, 'publish it with mode=host') }
+    return { kind: 'malformed', problem: cause, hint: 'publish it with mode=host' }
   }
 
   const unexpanded = { ...spec.settings, Env: spec.env }

@@ -1,6 +1,7 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { formatNodeError, toNodeError, type NodeError } from '#model/node-errors.ts'
 import type {
   ContainerEngine,
   ContainerSummary,
@@ -19,16 +20,21 @@ export interface EngineMonitorEvents {
   /** A health check succeeded. */
   onHealthy(description: EngineDescription): void
   /** A health check failed. */
-  onUnhealthy(reason: string): void
+  onUnhealthy(error: NodeError): void
   /** Gets the list of the node's containers: periodically, after an outage, and after `resync`. */
   onListed(containers: readonly ContainerSummary[]): void
 }
 
 type CallResult<T> =
   | { readonly kind: 'done'; readonly value: T }
-  | { readonly kind: 'failed'; readonly reason: string; readonly isRetryable: boolean }
+  | {
+      readonly kind: 'failed'
+      readonly reason: string
+      readonly error: unknown
+      readonly isRetryable: boolean
+    }
   /** A timeout or a connection error: the engine may or may not have acted on the request. */
-  | { readonly kind: 'no-response'; readonly reason: string }
+  | { readonly kind: 'no-response'; readonly reason: string; readonly error: unknown }
 
 const initialRetryMs = 250
 const maxRetryMs = 5_000
@@ -135,9 +141,10 @@ export class EngineMonitor {
       return { kind: 'done', value: await action(this.#deps.engine) }
     } catch (error) {
       const reason = describeFault(error)
-      if (!isUnreachable(error)) return { kind: 'failed', reason, isRetryable: isRetryable(error) }
+      if (!isUnreachable(error))
+        return { kind: 'failed', reason, error, isRetryable: isRetryable(error) }
       this.checkNow()
-      return { kind: 'no-response', reason }
+      return { kind: 'no-response', reason, error }
     }
   }
 
@@ -168,7 +175,7 @@ export class EngineMonitor {
 
     const isSlow = clock.monotonicMs() - dueMs >= minStallMs
     if (isSlow || result.kind !== 'done') this.#stalledAtMs = clock.nowMs()
-    if (result.kind !== 'done') return this.#markUnhealthy(result.reason)
+    if (result.kind !== 'done') return this.#markUnhealthy(toNodeError(result.error))
 
     const wasReady = this.isReady
     this.#health = 'ready'
@@ -186,14 +193,14 @@ export class EngineMonitor {
     await this.#list()
   }
 
-  #markUnhealthy(reason: string): void {
+  #markUnhealthy(error: NodeError): void {
     if (this.#health !== 'down') {
-      this.#deps.log.warn({ reason }, 'container engine is unreachable')
+      this.#deps.log.warn({ reason: formatNodeError(error) }, 'container engine is unreachable')
     }
     this.#health = 'down'
     const delayMs = backoffMs(this.#failures++, initialRetryMs, maxRetryMs)
     this.#cancelCheck = this.#deps.clock.after(delayMs, () => void this.#check())
-    this.#events.onUnhealthy(reason)
+    this.#events.onUnhealthy(error)
   }
 
   /** Runs one listing at a time. There is none while the engine is down; `#check` resumes them. */

@@ -1,5 +1,4 @@
 import type { Json } from '#mesh/base/json.ts'
-import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { AliasRecord } from '#model/edge/aliases/alias.ts'
 import type { EngineDescription } from '../containers/container-engine.ts'
@@ -18,6 +17,7 @@ import {
   type OomKills,
   type Overload,
 } from '#model/observed.ts'
+import type { NodeError } from '#model/node-errors.ts'
 
 /** The parts of a node's description that do not come from its engine. */
 export interface NodeStatusOptions {
@@ -133,9 +133,9 @@ export class NodeStatusReporter {
    * Reports that the engine is unreachable. It keeps the last known description, because the node's
    * tasks may still be running.
    */
-  setEngineDown(reason: string): void {
-    const message = truncateProblem(reason, maxMessageLength)
-    this.#updateEngine({ engineReady: false, message })
+  setEngineDown({ text, remedy }: NodeError): void {
+    const message = text.slice(0, maxMessageLength)
+    this.#updateEngine({ engineReady: false, message, ...(remedy && { engineRemedy: remedy }) })
   }
 
   /**
@@ -168,8 +168,10 @@ export class NodeStatusReporter {
   setNetworks(status: NetworkStatus): void {
     const {
       networkError: _error,
+      networkRemedy: _networkRemedy,
       usableNetworks: _usable,
       guardError: _guard,
+      guardRemedy: _guardRemedy,
       ...record
     } = this.#record
     this.#record = record
@@ -184,7 +186,7 @@ export class NodeStatusReporter {
 
   /** Records the state of the engine, which ends the phase `starting`. */
   #updateEngine(fields: Partial<NodeRecord>): void {
-    const { phase: _former, ...record } = this.#record
+    const { phase: _former, engineRemedy: _remedy, ...record } = this.#record
     this.#record = record
     this.#update(fields)
   }

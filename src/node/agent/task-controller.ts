@@ -1,7 +1,6 @@
 import { unreachable } from '#mesh/base/assert.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { splitRemedy, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type {
   ContainerRequest,
@@ -26,6 +25,7 @@ import {
   maxLingerMs,
   type TaskView,
 } from '#model/task.ts'
+import { causeOf, type Cause } from '#mesh/base/mesh-error.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import {
   judgeResponse,
@@ -34,6 +34,7 @@ import {
 } from '../task/probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
 import { TaskMachine } from '../task/task-machine.ts'
+import { formatTaskError } from '../task/task-result.ts'
 import { probeBaseline } from './baseline-probe.ts'
 import type { ContainerProcess } from './container-process.ts'
 import type { ContainerRequestResult } from './container-request.ts'
@@ -475,19 +476,22 @@ export class TaskController {
     this.#creation = new AbortController()
     const { signal } = this.#creation
     if (this.#latest.body.KeptVolumes?.length && !(await this.#waitForData(signal))) {
-      return this.#onCreateFailed('the task was stopped', false)
+      return this.#onCreateFailed({ why: 'the task was stopped' }, false)
     }
     const prepared = this.#overlays === null ? noOverlays : await this.#prepare(this.#overlays)
-    if (prepared.kind === 'failed') return this.#onCreateFailed(prepared.reason, false)
+    if (prepared.kind === 'failed')
+      return this.#onCreateFailed({ ...prepared, why: prepared.reason }, false)
     const built = this.#deps.request(prepared.overlays)
-    if (built.kind === 'malformed') return this.#onCreateFailed(built.problem, false)
+    if (built.kind === 'malformed')
+      return this.#onCreateFailed({ ...built, why: built.problem }, false)
     const observer = { signal, onProgress: (text: string) => this.#onProgress(text) }
     const result = await this.#deps.monitor.call(async (engine) => {
       const request = this.#hasFiles ? await this.#deps.deliverFiles(built.request) : built.request
       return engine.create(request, observer)
     })
     if (result.kind === 'no-response') return this.#retry(result.reason)
-    if (result.kind === 'failed') return this.#onCreateFailed(result.reason, result.isRetryable)
+    if (result.kind === 'failed')
+      return this.#onCreateFailed(causeOf(result.error), result.isRetryable)
     this.#containerId = result.value.id
     await this.#inspect('created')
   }
@@ -523,9 +527,11 @@ export class TaskController {
     return result
   }
 
-  #onCreateFailed(cause: string, isRetryable: boolean): void {
-    const [problem, remedy] = splitRemedy(cause)
-    const reason = withRemedy(`${problem} (on node ${this.#deps.nodeName})`, remedy)
+  #onCreateFailed(cause: Cause, isRetryable: boolean): void {
+    const reason = formatTaskError({
+      ...cause,
+      why: `${cause.why} (on node ${this.#deps.nodeName})`,
+    })
     this.#step({ kind: 'create-failed', reason, isRetryable })
   }
 
@@ -573,7 +579,8 @@ export class TaskController {
     })
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
-    if (result.kind === 'failed') return this.#onStartFailed(containerId, result.reason, attempt)
+    if (result.kind === 'failed')
+      return this.#onStartFailed(containerId, formatTaskError(causeOf(result.error)), attempt)
 
     if (this.#overlays !== null) await this.#waitForListening(this.#overlays, containerId)
     await this.#inspect('started')

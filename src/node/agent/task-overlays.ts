@@ -5,7 +5,7 @@ import type { TaskView } from '#model/task.ts'
 /** A task's overlay networks, or why this node cannot provide them. */
 export type OverlaysResult =
   | { readonly kind: 'ready'; readonly overlays: readonly OverlayAttachment[] }
-  | { readonly kind: 'failed'; readonly reason: string }
+  | { readonly kind: 'failed'; readonly reason: string; readonly hint?: string }
 
 /** The overlay networks of this node, as the agent uses them. No method rejects. */
 export interface TaskOverlays {

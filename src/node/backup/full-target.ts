@@ -1,13 +1,5 @@
 // Recognizes a target that has no room. Neither restic nor rclone has an exit code for that.
-import {
-  MeshError,
-  selectRemedy,
-  describeFault,
-  isFault,
-  withRemedy,
-} from '#mesh/base/mesh-error.ts'
-import { dataRemedies } from '#model/remedies.ts'
-import { knownDataRemedies } from '#model/node-errors.ts'
+import { MeshError, describeFault, isFault } from '#mesh/base/mesh-error.ts'
 
 const signs = [
   // A disk.
@@ -36,9 +28,3 @@ export const noRoomFault = (reason: string): MeshError =>
 /** Whether an error shows that the target has no room, by its code or by the output that it quotes. */
 export const isTargetFull = (error: unknown): boolean =>
   isFault(error, 'backup/full') || findFullError(describeFault(error)) !== null
-
-/** Returns the error text of a backup for which a target has no room. */
-export function describeFullTarget(target: string, text: string): string {
-  const { why } = selectRemedy(text, knownDataRemedies)
-  return withRemedy(`target ${target} is full: ${why}`, dataRemedies.enlargeTarget)
-}

@@ -1,7 +1,7 @@
 // Tries the backup targets from this manager, for the doctor.
 
 import type { Clock } from '#mesh/base/clock.ts'
-import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
@@ -9,6 +9,7 @@ import { explainRemovedStore } from '#model/backup/store-node.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import type { TargetProblem } from '#model/diagnosis/observations.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import { repositoryPassword, toRepository, type Repository } from './repository.ts'
 import { Restic } from './restic.ts'
@@ -48,7 +49,8 @@ export async function probeTargets(
             `is slow or silent: its check did not end within ${probeTimeoutMs / 1000} s`,
           )
         }
-        return problem(`cannot be reached: ${describeFault(error)}`)
+        const { text, remedy } = toNodeError(error)
+        return { ...problem(`cannot be reached: ${text}`), ...(remedy && { remedy }) }
       }
     }),
   )

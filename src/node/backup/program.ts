@@ -2,12 +2,13 @@
 
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { ProgramNeed } from '#model/backup/programs.ts'
+import { advise, namedRemedy, type Remedy } from '#model/remedies.ts'
+import { localRemedy } from '../host/system-traits.ts'
 import { findProgram } from '#platform/runtime/run-program.ts'
-import { localHint } from '../host/system-traits.ts'
 import { checkProgram } from '../copy/versions.ts'
 
-const unusable = (reason: string, hint?: string): MeshError =>
-  new MeshError({ code: 'backup/program-missing', reason, hint })
+const unusable = (reason: string, remedy?: Remedy): MeshError =>
+  new MeshError({ code: 'backup/program-missing', reason, ...advise(remedy) })
 
 /**
  * Returns the path and the version of restic or rclone.
@@ -18,7 +19,7 @@ export async function requireProgram(
   need: ProgramNeed,
 ): Promise<{ readonly path: string; readonly version: string }> {
   const found = await checkProgram(need)
-  if ('problem' in found) throw unusable(found.problem.what, found.problem.hint)
+  if ('problem' in found) throw unusable(found.problem.text, found.problem.remedy)
   return found
 }
 
@@ -30,7 +31,10 @@ export async function requireProgram(
 export async function requireOpenSsh(name: 'ssh' | 'ssh-keyscan'): Promise<string> {
   const path = await findProgram(name)
   if (path === null) {
-    throw unusable(`${name} is not installed`, localHint('apt-get install openssh-client'))
+    throw unusable(
+      `${name} is not installed`,
+      localRemedy(namedRemedy('install', 'openssh-client')),
+    )
   }
   return path
 }

@@ -9,7 +9,7 @@ import { untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { describeFault, MeshError, selectRemedy, type FaultCode } from '#mesh/base/mesh-error.ts'
+import { MeshError, type FaultCode } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import {
   certificatesIn,
@@ -20,8 +20,8 @@ import {
   type S3Credentials,
   type SftpAddress,
 } from '#model/backup/address.ts'
-import { dataRemedies } from '#model/remedies.ts'
-import { knownDataRemedies } from '#model/node-errors.ts'
+import { advise, dataRemedies, type Remedy } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
 import { isTargetFull, noRoomFault } from './full-target.ts'
@@ -93,8 +93,8 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
     const opening = streams.open(StoreNode, storeService, params, signal)
     return withDeadline(systemClock, storeTimeoutMs, () => opening).catch((error: unknown) => {
       const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
-      const reason = `the target ${address} ${state}: ${describeFault(error)}`
-      throw new MeshError({ code: faultCodeOf(error), reason })
+      const { text: reason, remedy } = toNodeError(error, `the target ${address} ${state}: `)
+      throw new MeshError({ code: faultCodeOf(error), reason, ...advise(remedy) })
     })
   }
   return { ...repository, connect }
@@ -117,7 +117,7 @@ export function throughManagers(
   const connect: Repository['connect'] = async (use, signal) => {
     const refusals: string[] = []
     let isInterrupted = true
-    let hint: string | undefined
+    let firstRemedy: Remedy | undefined
     for (const manager of ordered) {
       const attempt = new AbortController()
       const ended = AbortSignal.any([signal, attempt.signal])
@@ -131,11 +131,11 @@ export function throughManagers(
         attempt.abort()
         signal.throwIfAborted()
 
-        const { why: reason, hint: remedy } = selectRemedy(describeFault(error), knownDataRemedies)
+        const { text: reason, remedy } = toNodeError(error)
         const isRefusal = error instanceof StreamRefusedError
         const subject = isRefusal ? manager.name : `${manager.name} does not respond`
         refusals.push(`${subject}: ${reason}`)
-        hint ||= remedy
+        firstRemedy ??= remedy
 
         const code = faultCodeOf(error)
         isInterrupted &&= code === 'backup/interrupted'
@@ -146,7 +146,7 @@ export function throughManagers(
 
     const reason = `no manager gives access to target ${target}: ${refusals.join('; ')}`
     const code = isInterrupted ? 'backup/interrupted' : 'backup/failed'
-    throw new MeshError({ code, reason, hint: hint || dataRemedies.seeDoctor })
+    throw new MeshError({ code, reason, ...advise(firstRemedy ?? dataRemedies.seeDoctor) })
   }
 
   return { address: null, name: folder, password, secret: null, connect }

@@ -4,6 +4,7 @@ import * as z from 'zod'
 import { tryParseJson } from '#mesh/base/json.ts'
 import { describeFault, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { isAtLeast } from '#model/backup/programs.ts'
+import { advise, type Remedy } from '#model/remedies.ts'
 import type { ProgramExit } from '#platform/runtime/run-program.ts'
 
 type Ending = Pick<ProgramExit, 'code' | 'errors'>
@@ -45,8 +46,8 @@ export function classifyFailure(
 }
 
 /** Creates the error of an operation that has failed for an expected reason. */
-export const backupFault = (reason: string, hint?: string): MeshError =>
-  new MeshError({ code: 'backup/failed', reason, hint })
+export const backupFault = (reason: string, remedy?: Remedy): MeshError =>
+  new MeshError({ code: 'backup/failed', reason, ...advise(remedy) })
 
 /** Creates the error of an operation that was interrupted, and that may be repeated. */
 export const interruption = (reason: string): MeshError =>

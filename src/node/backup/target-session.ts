@@ -7,6 +7,7 @@ import { userInfo } from 'node:os'
 import { duplexPair, PassThrough, type Duplex } from 'node:stream'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { S3Address, SftpAddress } from '#model/backup/address.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
@@ -141,7 +142,8 @@ export class TargetSession implements AsyncDisposable {
       if (output !== '') {
         throw soundsInterrupted(output) ? interruption(output) : backupFault(output)
       }
-      throw isFault(error, 'backup/interrupted') ? error : backupFault(describeFault(error))
+      const { text, remedy } = toNodeError(error)
+      throw isFault(error, 'backup/interrupted') ? error : backupFault(text, remedy)
     }
   }
 

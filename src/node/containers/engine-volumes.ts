@@ -1,4 +1,4 @@
-import type { Problem } from '#mesh/base/mesh-error.ts'
+import type { NodeError } from '#model/node-errors.ts'
 
 /** A volume as the engine describes it. */
 export interface EngineVolume {
@@ -48,7 +48,7 @@ export interface EngineVolumes {
    * Finds files that a running task has in a volume, and that are not in `folder` as this daemon sees it.
    * It finds none if the daemon cannot see the engine's processes.
    */
-  findHiddenFiles(name: string, folder: string): Promise<Problem | null>
+  findHiddenFiles(name: string, folder: string): Promise<NodeError | null>
   /**
    * Calls `listener` when a volume may have been created or removed, with null if it may be any volume.
    * Returns the way to stop.

@@ -7,14 +7,16 @@
  */
 import { existsSync, readlinkSync, statSync } from 'node:fs'
 import { readdir, readFile, readlink, realpath } from 'node:fs/promises'
-import { orNull, withRemedy } from '#mesh/base/mesh-error.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { namedRemedy } from '#model/remedies.ts'
+import { RemediableError } from '#model/node-errors.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 
-/** The engine's unit is stopped or stopping. The message ends with a remedy. */
-export class EngineStoppedError extends Error {
+/** The engine's unit is stopped or stopping. */
+export class EngineStoppedError extends RemediableError {
   constructor(unit: string) {
     const reason = `the unit ${unit} is stopped, and meshd does not start it`
-    super(withRemedy(reason, `systemctl start ${unit}`))
+    super(reason, namedRemedy('startEngine', unit))
   }
 }
 

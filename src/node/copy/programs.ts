@@ -1,9 +1,10 @@
 // Runs the distribution's programs that read and write whole directory trees.
 import { lstat, rmdir, statfs, unlink } from 'node:fs/promises'
 import { asData, MeshError } from '#mesh/base/mesh-error.ts'
+import { advise, namedRemedy, type Remedy } from '#model/remedies.ts'
+import { localRemedy } from '../host/system-traits.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
-import { localHint } from '../host/system-traits.ts'
 
 interface CopyProgramOptions {
   readonly signal: AbortSignal
@@ -27,8 +28,8 @@ const packageOf = {
 const maxErrorLength = 400
 
 /** An expected failure of a copy. `reason` is a sentence for the operator. */
-export const copyFault = (reason: string, hint?: string): MeshError =>
-  new MeshError({ code: 'volume/copy-failed', reason, hint })
+export const copyFault = (reason: string, remedy?: Remedy): MeshError =>
+  new MeshError({ code: 'volume/copy-failed', reason, ...advise(remedy) })
 
 /**
  * Runs a program to its end. After an abort it still waits for that, so that nothing writes later.
@@ -47,7 +48,8 @@ export async function runCopyProgram(
     ...(job && { job }),
   })
   if (code === 0 || allowedCodes.includes(code ?? -1)) return
-  if (cause === 'missing') throw copyFault(errors, localHint(`apt install ${packageOf[program]}`))
+  if (cause === 'missing')
+    throw copyFault(errors, localRemedy(namedRemedy('install', packageOf[program])))
   const text = asData(errors).replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
   throw copyFault(text || `${program} ${ending}`)
 }

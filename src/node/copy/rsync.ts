@@ -158,6 +158,6 @@ export const senderArguments = (pass: CopyPass, features: string, listPath = '')
  */
 export async function requireRsync(): Promise<string> {
   const found = await checkProgram('rsync')
-  if ('problem' in found) throw copyFault(found.problem.what, found.problem.hint)
+  if ('problem' in found) throw copyFault(found.problem.text, found.problem.remedy)
   return found.version
 }

@@ -1,14 +1,15 @@
 // Asks rsync, restic and rclone for their versions. Nothing is cached, because a package may be replaced at any time.
-import { formatProblem, type Problem } from '#mesh/base/mesh-error.ts'
 import { explainVersion, programNeeds } from '#model/backup/programs.ts'
 import type { ProgramNeed, ProgramProblems } from '#model/backup/programs.ts'
+import { namedRemedy } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
+import { localRemedy } from '../host/system-traits.ts'
 import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
-import { localHint } from '../host/system-traits.ts'
 
 /** A program that can be used, with a version such as `3.2.7`, or else its problem. */
 export type ProgramFinding =
   | { readonly path: string; readonly version: string }
-  | { readonly problem: Problem }
+  | { readonly problem: NodeError }
 
 const runTimeoutMs = 60_000
 /**
@@ -21,7 +22,10 @@ async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramF
   const path = await findProgram(name)
   if (path === null) {
     return {
-      problem: { what: `${name} is not installed`, hint: localHint(`apt-get install ${name}`) },
+      problem: {
+        text: `${name} is not installed`,
+        remedy: localRemedy(namedRemedy('install', name)),
+      },
     }
   }
   // rclone 1.53 creates its home folder, so this is a path that cannot be one.
@@ -31,8 +35,8 @@ async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramF
   if (exit.code === 0 && version !== undefined) return { path, version }
   const printed = `${exit.errors} ${String(exit.output)}`.replaceAll(/\s+/g, ' ').trim()
   const detail = printed.slice(0, maxDetailLength) || exit.ending
-  const what = `${path} does not state its version: ${detail}`
-  return { problem: { what, hint: `install ${name} again` } }
+  const text = `${path} does not state its version: ${detail}`
+  return { problem: { text, remedy: namedRemedy('reinstall', name) } }
 }
 
 function judge(need: ProgramNeed, found: ProgramFinding): ProgramFinding {
@@ -54,7 +58,12 @@ export async function probePrograms(): Promise<ProgramProblems> {
         inspectProgram(name, probeTimeoutMs),
       ),
     )
-    return 'problem' in finding ? [[need, formatProblem(finding.problem)] as const] : []
+    return 'problem' in finding ? [[need, finding.problem] as const] : []
   })
-  return Object.fromEntries((await Promise.all(entries)).flat())
+  const problems = (await Promise.all(entries)).flat()
+  if (problems.length === 0) return {}
+  return {
+    ...Object.fromEntries(problems.map(([need, { text }]) => [need, text])),
+    remedies: Object.fromEntries(problems.map(([need, { remedy }]) => [need, remedy])),
+  }
 }

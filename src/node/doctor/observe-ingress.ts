@@ -26,6 +26,7 @@ export async function observeIngress(parts: DiagnosticSources): Promise<IngressP
     hasLandlock: (confinement?.landlock ?? 0) > 0,
     hasRestrictedRings: hasFilter && confinement?.rings !== undefined,
     error: confinement?.error ?? null,
+    ...(confinement?.remedy && { remedy: confinement.remedy }),
   }
 }
 

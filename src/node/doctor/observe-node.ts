@@ -1,6 +1,5 @@
 import { readFile, stat, statfs } from 'node:fs/promises'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
-import { describeFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import { validityOf } from '#mesh/identity/pem.ts'
 import type {
   DiskObservation,
@@ -11,7 +10,8 @@ import type {
 } from '#model/diagnosis/observations.ts'
 import type { HostTrait } from '#model/host-traits.ts'
 import type { NodeRecord } from '#model/observed.ts'
-import { hostRemedies } from '#model/remedies.ts'
+import { hostRemedies, type Remedy } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { probeProtections } from '#platform/runtime/run-program.ts'
 import { canRewriteHeaders, findMissingSupport } from '../network/host-support.ts'
 import { countLocalContainers } from '#wire/tables/network-table.ts'
@@ -151,13 +151,18 @@ async function observeEngineAndDisks(
         findDefect(parts, info, unmeasured),
         findContainerdError(parts, info),
       ])
-      engine = { version: String(info['ServerVersion']), error, ...(defect && { defect }) }
+      engine = { version: String(info['ServerVersion']), ...error, ...(defect && { defect }) }
       paths.push(['engine', dataRootOf(info)])
       if (info['MemoryLimit'] === false) traits.push('no-memory-limit')
       if (info['PidsLimit'] === false) traits.push('no-pids-limit')
     }
   } catch (error) {
-    engine = { version: '', error: (error as NodeJS.ErrnoException).code ?? describeFault(error) }
+    const { text, remedy } = toNodeError(error)
+    engine = {
+      version: '',
+      error: (error as NodeJS.ErrnoException).code ?? text,
+      ...(remedy && { remedy }),
+    }
   }
 
   // The engine's directory may be hidden from the daemon, and a network file system may hang.
@@ -175,12 +180,12 @@ async function observeEngineAndDisks(
 async function findContainerdError(
   { readDockerd, clock }: MachineParts,
   info: Readonly<Record<string, unknown>>,
-): Promise<string | null> {
+): Promise<{ error: string | null; remedy?: Remedy }> {
   const probe = async () =>
     isContainerdResponding((await readDockerd())?.containerdSockets ?? [], clock)
   return (await hasLostContainerd(info, probe))
-    ? withRemedy(containerdLostReason, hostRemedies.startContainerd)
-    : null
+    ? { error: containerdLostReason, remedy: hostRemedies.startContainerd }
+    : { error: null }
 }
 
 /**
@@ -243,8 +248,10 @@ async function observeKernel(
     readSysctl('netfilter/nf_conntrack_max'),
   ])
   if ([forwarding, tracked, maxTracked].some(Number.isNaN)) unmeasured.push('sysctls')
+  const overlayRemedy = missing ? missing.remedy : record.networkRemedy
   return {
-    overlayError: missing ?? record.networkError ?? null,
+    overlayError: missing?.text ?? record.networkError ?? null,
+    ...(overlayRemedy && { overlayRemedy }),
     // The agent can check its directory for secrets only through the engine.
     secretsError: (record.engineReady === true && record.secretsError) || null,
     lacksForwarding: forwarding === 0 && countLocalContainers(parts.networks()) > 0,

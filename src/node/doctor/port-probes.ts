@@ -144,7 +144,8 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
       return {
         port: nameOf(port),
         service: listener?.entryPoint === undefined ? port.serviceName : '',
-        bindError: port.errors[0] ?? null,
+        bindError: port.errors[0]?.text ?? null,
+        ...(port.errors[0] && { bindRemedy: port.errors[0].remedy }),
         ...(isPartlyBound && { isPartlyBound }),
         ...(wakesService(listener) && { wakesService: true }),
         ...missingOf(listener, missing),

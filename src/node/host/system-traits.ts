@@ -1,6 +1,7 @@
 // Reads the traits of this host that its files show.
 import { existsSync } from 'node:fs'
-import { adaptHint, type HostTrait } from '#model/host-traits.ts'
+import type { HostTrait } from '#model/host-traits.ts'
+import type { Remedy } from '#model/remedies.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 
 /**
@@ -22,5 +23,8 @@ export function readSystemTraits(): HostTrait[] {
   return traits
 }
 
-/** Returns the form of a hint that can be followed on this host. */
-export const localHint = (hint: string): string => adaptHint(hint, readSystemTraits())
+/** Adds this host's traits to a remedy, so that every reader words it for this host. */
+export function localRemedy(remedy: Remedy): Remedy {
+  const traits = readSystemTraits()
+  return traits.length === 0 ? remedy : { ...remedy, traits }
+}

@@ -54,7 +54,7 @@ export function watchIngressStatus(
       ingressReady: ingress.pid !== null,
       ingressEngine: ingress.engine,
       isHandingOver: ingress.isHandingOver,
-      portConflicts: closedPortReasons(ingress.portConflicts, ingress.bindStates),
+      ...closedPortReasons(ingress.portConflicts, ingress),
       ...(publishAddr !== '0.0.0.0' && { publishAddr }),
       secondaryHost: deps.secondaryHost(),
       ...paths,

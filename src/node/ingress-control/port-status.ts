@@ -1,8 +1,9 @@
 // Turns the ingress's bind states into what operators see in `meshctl ingress ls` and node records.
 
-import { formatProblem } from '#mesh/base/mesh-error.ts'
 import { explainBindError } from '#model/bind-error.ts'
-import type { IngressPort } from '#model/observed.ts'
+import type { IngressPort, IngressStatus } from '#model/observed.ts'
+import { hostRemedies, type Remedy } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import type { ListenerConfig, RouteTable } from '#wire/tables/route-table.ts'
 import type { BindState } from '#wire/ingress-message.ts'
 import { formatPort } from '#wire/ingress-series.ts'
@@ -34,25 +35,32 @@ export function listIngressPorts({ table, bindStates }: IngressState): IngressPo
  */
 export function closedPortReasons(
   ports: readonly string[],
-  bindStates: readonly BindState[],
-): Record<string, string> {
+  { table, bindStates }: IngressState,
+): Pick<IngressStatus, 'portConflicts' | 'portRemedies'> {
   const byPort = Map.groupBy(bindStates, formatPort)
-  const reasons: Record<string, string> = {}
+  const listeners = new Map(table?.listeners.map((listener) => [formatPort(listener), listener]))
+  const portConflicts: Record<string, string> = {}
+  const portRemedies: Record<string, Remedy> = {}
   let bytes = 0
   for (const [at, port] of ports.entries()) {
     const states = byPort.get(port) ?? []
     const partly = states.some(({ state }) => state === 'bound')
       ? ['open on the other addresses']
       : []
-    const errors = [...partly, ...describeErrors(states)].join('; ')
-    const reason = errors.slice(0, maxReasonLength) || 'cannot be bound'
-    bytes += Buffer.byteLength(JSON.stringify([port, reason]))
+    const errors = describeErrors(states, listeners.get(port))
+    const texts = [...partly, ...errors.map(({ text }) => text)]
+    const reason = texts.join('; ').slice(0, maxReasonLength) || 'cannot be bound'
+    const remedy = errors[0]?.remedy
+
+    bytes += Buffer.byteLength(JSON.stringify([port, reason, port, remedy]))
     if (bytes > maxConflictBytes) {
-      return { ...reasons, more: `${ports.length - at} ports; meshctl ingress ls lists them` }
+      portConflicts['more'] = `${ports.length - at} ports; meshctl ingress ls lists them`
+      break
     }
-    reasons[port] = reason
+    portConflicts[port] = reason
+    if (remedy !== undefined) portRemedies[port] = remedy
   }
-  return reasons
+  return { portConflicts, portRemedies }
 }
 
 function describePort(listener: ListenerConfig, bindStates: readonly BindState[]): IngressPort {
@@ -69,20 +77,25 @@ function describePort(listener: ListenerConfig, bindStates: readonly BindState[]
     ...(closedTargets !== undefined && { closedTargets }),
     addresses: error === undefined ? bindStates.map(({ host, state }) => ({ host, state })) : [],
     ...(bindStates.some(({ isFallback }) => isFallback) && { isSharedPort: true }),
-    errors: error === undefined ? describeErrors(bindStates) : [error],
+    errors:
+      error === undefined
+        ? describeErrors(bindStates, listener)
+        : [{ text: error, remedy: listener.remedy }],
   }
 }
 
-/** Returns one line for each distinct error among the addresses of one port. */
-function describeErrors(bindStates: readonly BindState[]): string[] {
+/** Returns each distinct error among the addresses of one port. */
+function describeErrors(bindStates: readonly BindState[], listener?: ListenerConfig): NodeError[] {
+  // Unless the table has closed the port, the ingress has failed to set it up.
+  const remedy = listener?.remedy ?? hostRemedies.checkPortLabels
   const invalid = bindStates.flatMap(({ state, error }) =>
-    state === 'invalid' ? (error ?? []) : [],
+    state === 'invalid' && error !== undefined ? { text: error, remedy } : [],
   )
   const failed = bindStates.filter(({ state }) => state === 'failed' || state === 'taken')
   const byCode = Map.groupBy(failed, ({ error = 'EADDRINUSE' }) => error)
   const bindErrors = [...byCode].map(([code, states]) => {
     const host = states.map((state) => state.host).join(', ')
-    return formatProblem(explainBindError(code, { host, port: states[0]?.port ?? 0 }))
+    return explainBindError(code, { host, port: states[0]?.port ?? 0 })
   })
   return [...invalid, ...bindErrors]
 }

@@ -1,7 +1,6 @@
 // Which bridge networks the engine must create and remove for a network table. Pure.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { blocksOverlap, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { BridgeNetwork, EngineNetwork } from '../containers/engine-networks.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { besideSwarmSuffix } from '#model/network.ts'
@@ -43,6 +42,7 @@ export function outdatedNetworks(
 /** Why a network cannot be set up on this node. */
 export interface NetworkFailure {
   readonly reason: string
+  readonly hint?: string
   /**
    * Whether the failure may end without the operator, so that a task waits for a while before it
    * fails.
@@ -65,11 +65,8 @@ export function findClash(
   hostAddresses: readonly string[] = [],
 ): NetworkFailure | null {
   if (hostAddresses.includes(network.gateway)) {
-    const reason = withRemedy(
-      `its gateway ${network.gateway} is an address, a router or a name server of the node`,
-      'use another --subnet or --gateway',
-    )
-    return { reason, isTransient: false }
+    const reason = `its gateway ${network.gateway} is an address, a router or a name server of the node`
+    return { reason, hint: 'use another --subnet or --gateway', isTransient: false }
   }
 
   const names = [network.name, network.name + besideSwarmSuffix]
@@ -80,23 +77,23 @@ export function findClash(
 
   if (other.isOfSwarm) {
     const reason = `its subnet ${network.subnet} overlaps the Swarm's network ${other.name}`
-    return { reason: withRemedy(reason, 'use another --subnet or --gateway'), isTransient: false }
+    return { reason, hint: 'use another --subnet or --gateway', isTransient: false }
   }
   if (other.overlay !== undefined) {
     const reason = `containers still use the removed network ${other.name}, which has its name or subnet`
-    return { reason: withRemedy(reason, 'stop them'), isTransient: true }
+    return { reason, hint: 'stop them', isTransient: true }
   }
 
-  const reason = names.includes(other.name)
-    ? withRemedy(
-        'the engine has a local network of the same name',
-        'remove that one on the node, or use another name',
-      )
-    : withRemedy(
-        `its subnet ${network.subnet} overlaps the engine's local network ${other.name}`,
-        'remove that one on the node, or use another --subnet',
-      )
-  return { reason, isTransient: false }
+  if (names.includes(other.name)) {
+    const reason = 'the engine has a local network of the same name'
+    return { reason, hint: 'remove that one on the node, or use another name', isTransient: false }
+  }
+  const reason = `its subnet ${network.subnet} overlaps the engine's local network ${other.name}`
+  return {
+    reason,
+    hint: 'remove that one on the node, or use another --subnet',
+    isTransient: false,
+  }
 }
 
 /**

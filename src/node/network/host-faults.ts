@@ -1,8 +1,8 @@
 // Which faults keep new tasks with overlay networks off this node. Pure.
-import { truncateProblem, withRemedy } from '#mesh/base/mesh-error.ts'
 import { dnsPort } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
-import { hostRemedies } from '#model/remedies.ts'
+import { hostRemedies, namedRemedy } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 
 /**
@@ -15,10 +15,19 @@ const maxErrorLength = 600
 const maxUsableNetworks = 64
 
 /** The error of a node on which another program has the DNS server's port. */
-export const dnsPortTaken: string = withRemedy(
-  `another program has port ${dnsPort}, which the DNS server needs`,
-  `find it with ss -tulpn sport = ${dnsPort}, and stop it`,
-)
+export const dnsPortTaken: NodeError = {
+  text: `another program has port ${dnsPort}, which the DNS server needs`,
+  remedy: namedRemedy('freePort', String(dnsPort)),
+}
+
+/** The fields of a node's record that say why it takes no tasks with overlay networks. */
+type NetworkFault = Pick<NetworkStatus, 'networkError' | 'networkRemedy' | 'usableNetworks'>
+
+/** Returns an error as fields of the node's record. */
+export const networkErrorOf = ({ text, remedy }: NodeError): NetworkFault => ({
+  networkError: text.slice(0, maxErrorLength),
+  ...(remedy && { networkRemedy: remedy }),
+})
 
 /**
  * Tracks the faults that keep tasks with overlay networks off a node that otherwise supports them.
@@ -30,7 +39,7 @@ export class HostFaults {
   isDnsPortTaken = false
   #kernel: { readonly reason: string; readonly sinceMs: number } | null = null
   #isKernelFaultLasting = false
-  #refused: { readonly network: OverlayNetwork; readonly reason: string } | null = null
+  #refused: { readonly network: OverlayNetwork; readonly error: NodeError } | null = null
 
   /** The network whose bridge to create again, to find out whether the engine is repaired. */
   get refusedNetwork(): OverlayNetwork | null {
@@ -52,12 +61,12 @@ export class HostFaults {
   }
 
   /**
-   * Records an attempt to create a bridge. `reason` is null if it succeeded. Only a fault of the
+   * Records an attempt to create a bridge. `error` is null if it succeeded. Only a fault of the
    * engine's firewall concerns other networks too.
    */
-  recordBridge(network: OverlayNetwork, reason: string | null): void {
-    if (reason !== null && /iptables/i.test(reason)) this.#refused ??= { network, reason }
-    else if (reason === null || network.id === this.#refused?.network.id) this.#refused = null
+  recordBridge(network: OverlayNetwork, error: NodeError | null): void {
+    if (error !== null && /iptables/i.test(error.text)) this.#refused ??= { network, error }
+    else if (error === null || network.id === this.#refused?.network.id) this.#refused = null
   }
 
   /**
@@ -65,20 +74,16 @@ export class HostFaults {
    *
    * @param bridged - The ids of the overlay networks that have a bridge.
    */
-  status(bridged: readonly string[]): Pick<NetworkStatus, 'networkError' | 'usableNetworks'> {
-    if (this.isDnsPortTaken) return { networkError: dnsPortTaken }
+  status(bridged: readonly string[]): NetworkFault {
+    if (this.isDnsPortTaken) return networkErrorOf(dnsPortTaken)
     if (this.#kernel !== null && this.#isKernelFaultLasting) {
-      return {
-        networkError: withRemedy(
-          `cannot set up rules and devices: ${this.#kernel.reason}`,
-          hostRemedies.checkKernel,
-        ),
-      }
+      const text = `cannot set up rules and devices: ${this.#kernel.reason}`
+      return networkErrorOf({ text, remedy: hostRemedies.checkKernel })
     }
     if (this.#refused === null) return {}
-    const problem = `the engine creates no bridge: ${this.#refused.reason}`
+    const { text, remedy } = this.#refused.error
     return {
-      networkError: truncateProblem(problem, maxErrorLength),
+      ...networkErrorOf({ text: `the engine creates no bridge: ${text}`, remedy }),
       usableNetworks: bridged.toSorted().slice(0, maxUsableNetworks),
     }
   }

@@ -1,13 +1,14 @@
 import { isIPv4, type Server } from 'node:net'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { describeFault, orNull, withRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, orNull } from '#mesh/base/mesh-error.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import type { BridgeMember, EngineNetwork } from '../containers/engine-networks.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { overlayRoutingTable } from '#model/network.ts'
 import type { NetworkStatus } from '#model/observed.ts'
-import { hostRemedies } from '#model/remedies.ts'
+import { hostRemedies, wordRemedy } from '#model/remedies.ts'
+import { toNodeError, type NodeError } from '#model/node-errors.ts'
 import type { NetworkTable, OverlayNetwork } from '#wire/tables/network-table.ts'
 import { listPorts } from '#platform/kernel/interfaces.ts'
 import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
@@ -43,7 +44,7 @@ import {
 } from './host-support.ts'
 import type { TapOwner } from './link-plan.ts'
 import { deleteStrayBridges, hasDevice, syncLinks, wrongSysctls } from './links.ts'
-import { dnsPortTaken, HostFaults } from './host-faults.ts'
+import { dnsPortTaken, HostFaults, networkErrorOf } from './host-faults.ts'
 import { LostPeers } from './lost-peers.ts'
 import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
 import { ReturnPath } from './return-path.ts'
@@ -104,7 +105,7 @@ export class HostNetworks implements Disposable {
   #table: NetworkTable | null = null
   /** Held while this daemon owns the machine's overlay networks. */
   #lock: Server | null = null
-  #supportError: string | null = null
+  #supportError: NodeError | null = null
   /** The engine's networks. Null until the engine has been brought in line with a table. */
   #existing: readonly EngineNetwork[] | null = null
   #members: readonly BridgeMember[] = []
@@ -208,14 +209,14 @@ export class HostNetworks implements Disposable {
   async ensure(networks: readonly OverlayNetwork[]): Promise<NetworkFailure | null> {
     await this.#engineLoop.run()
     await this.#kernelLoop.run()
-    if (this.#supportError !== null) return { reason: this.#supportError, isTransient: false }
+    if (this.#supportError !== null) return failureOf(this.#supportError, false)
     if (this.#engineFailure !== null) return this.#engineFailure
     if (this.#kernelError !== null) return { reason: this.#kernelError, isTransient: true }
-    if (this.#faults.isDnsPortTaken) return { reason: dnsPortTaken, isTransient: true }
+    if (this.#faults.isDnsPortTaken) return failureOf(dnsPortTaken, true)
     for (const { id, name } of networks) {
       if (this.bridgeName(id) !== undefined && !this.#missingBridges.includes(id)) continue
-      const { reason, isTransient } = this.#failures.get(id) ?? noBridge
-      return { reason: `network ${name}: ${reason}`, isTransient }
+      const failure = this.#failures.get(id) ?? noBridge
+      return { ...failure, reason: `network ${name}: ${failure.reason}` }
     }
     return null
   }
@@ -282,13 +283,13 @@ export class HostNetworks implements Disposable {
       checksum === null ||
       checksum !== this.#legacyChecksum ||
       wrongSysctls(this.#bridged).length > 0 ||
-      this.#guardError !== this.#status.guardError ||
+      this.#guardError?.text !== this.#status.guardError ||
       !jsonEqual(readNameServers(), this.#nameServers) ||
       (mayPortChange && (await isDnsPortTaken()) !== this.#faults.isDnsPortTaken)
     if (hasChanged && !this.#isClosed) this.#check()
   }
 
-  get #guardError(): string | undefined {
+  get #guardError(): NodeError | undefined {
     if (this.#lock === null) return undefined
     return this.#veths.findFault(this.#canRewrite ?? true) ?? undefined
   }
@@ -373,22 +374,32 @@ export class HostNetworks implements Disposable {
   /** Reports a status, with the current faults in place of those that it has. */
   #setStatus({
     networkError: _error,
+    networkRemedy: _networkRemedy,
     usableNetworks: _usable,
     guardError: _guard,
+    guardRemedy: _guardRemedy,
     ...status
   }: NetworkStatus): void {
     const { log, onStatus } = this.#deps
     const support = this.#supportError
     const bridged = (this.#existing ?? []).flatMap(({ overlay }) => overlay?.overlayId ?? [])
-    const fault = support === null ? this.#faults.status(bridged) : { networkError: support }
+    const fault = support === null ? this.#faults.status(bridged) : networkErrorOf(support)
     const reason = fault.networkError
     if (reason !== this.#status.networkError) {
       const level = support === null ? 'warn' : 'info'
       if (reason === undefined) log.info({}, 'this node takes tasks with overlay networks again')
-      else log[level]({ reason }, 'this node takes no tasks with overlay networks')
+      else
+        log[level](
+          { reason, try: wordRemedy(fault.networkRemedy) || undefined },
+          'this node takes no tasks with overlay networks',
+        )
     }
-    const guardError = this.#guardError
-    this.#status = { ...status, ...fault, ...(guardError !== undefined && { guardError }) }
+    const guard = this.#guardError
+    this.#status = {
+      ...status,
+      ...fault,
+      ...(guard && { guardError: guard.text, guardRemedy: guard.remedy }),
+    }
     onStatus(this.#status)
   }
 
@@ -399,17 +410,20 @@ export class HostNetworks implements Disposable {
   async #checkSupport(
     existing: readonly EngineNetwork[],
     routes: readonly HostRoute[],
-  ): Promise<string | null> {
+  ): Promise<NodeError | null> {
     const { self, engine } = this.#deps
     const missing = await findMissingSupport()
     if (missing !== null || this.#lock !== null) return missing
     if (!isEngineLocal(existing, routes)) {
-      return withRemedy('the engine runs in another network namespace', hostRemedies.useHostNetwork)
+      return {
+        text: 'the engine runs in another network namespace',
+        remedy: hostRemedies.useHostNetwork,
+      }
     }
-    const shared = withRemedy(
-      'another meshd on this machine has the overlay networks',
-      hostRemedies.runOneDaemon,
-    )
+    const shared = {
+      text: 'another meshd on this machine has the overlay networks',
+      remedy: hostRemedies.runOneDaemon,
+    }
 
     // The owner of these may only be restarting.
     for (const { id, overlay } of existing) {
@@ -509,9 +523,9 @@ export class HostNetworks implements Disposable {
       return created
     } catch (error) {
       if (isUnreachable(error)) throw error
-      const reason = describeFault(error)
-      this.#faults.recordBridge(network, reason)
-      return { reason, isTransient: true }
+      const refusal = toNodeError(error)
+      this.#faults.recordBridge(network, refusal)
+      return failureOf(refusal, true)
     }
   }
 
@@ -661,3 +675,9 @@ const engineKey = (of: NetworkTable | null): string =>
   )
 
 const noBridge: NetworkFailure = { reason: 'its bridge does not exist yet', isTransient: true }
+
+const failureOf = ({ text, remedy }: NodeError, isTransient: boolean): NetworkFailure => ({
+  reason: text,
+  ...(remedy && { hint: wordRemedy(remedy) }),
+  isTransient,
+})

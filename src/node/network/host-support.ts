@@ -5,13 +5,14 @@ import { open, readFile } from 'node:fs/promises'
 import { createServer, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { blockContains, formatIpv4Block, isDefaultRoute, parseIpv4Blocks } from '#mesh/base/ipv4.ts'
-import { errorMessage, withRemedy } from '#mesh/base/mesh-error.ts'
+import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { EngineNetwork } from '../containers/engine-networks.ts'
 import { dnsPort } from '#model/network.ts'
-import { hostRemedies } from '#model/remedies.ts'
+import { hostRemedies, namedRemedy } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import type { HostRoute } from '#platform/runtime/host-routes.ts'
 import { findProgram, pathWithSbin } from '#platform/runtime/run-program.ts'
-import { isInUserNamespace, localHint } from '../host/system-traits.ts'
+import { isInUserNamespace, localRemedy } from '../host/system-traits.ts'
 import { hostPrograms, runCommand } from './host-command.ts'
 
 /** The bit of `CAP_NET_ADMIN` in `CapEff` (capabilities(7)). */
@@ -20,11 +21,11 @@ const capNetAdmin = 12n
 const maxSubnets = 256
 
 /** Names what the machine lacks for overlay networks, with a remedy. Null if it has everything. */
-export async function findMissingSupport(): Promise<string | null> {
+export async function findMissingSupport(): Promise<NodeError | null> {
   const status = await readFile('/proc/self/status', 'latin1').catch(() => '')
   const capabilities = BigInt(`0x${/^CapEff:\s*(\w+)/m.exec(status)?.[1] ?? 0}`)
   if (process.getuid?.() !== 0 || ((capabilities >> capNetAdmin) & 1n) === 0n) {
-    return withRemedy('meshd does not run as root with CAP_NET_ADMIN', hostRemedies.runAsRoot)
+    return { text: 'meshd does not run as root with CAP_NET_ADMIN', remedy: hostRemedies.runAsRoot }
   }
 
   try {
@@ -32,7 +33,10 @@ export async function findMissingSupport(): Promise<string | null> {
   } catch (error) {
     // A container may have the file without the right to use the device.
     if (/^E(?:NOENT|NODEV|PERM|ACCES)/.test(errorMessage(error))) {
-      return withRemedy('/dev/net/tun is missing or not usable', localHint(hostRemedies.loadTun))
+      return {
+        text: '/dev/net/tun is missing or not usable',
+        remedy: localRemedy(hostRemedies.loadTun),
+      }
     }
   }
 
@@ -42,11 +46,11 @@ export async function findMissingSupport(): Promise<string | null> {
   }
   if (missing.length === 0) return null
   const programs = missing.map(([program]) => program).join(' and ')
-  const packages = missing.map(([, name]) => name).join(' ')
-  return withRemedy(
-    `${programs} ${missing.length > 1 ? 'are' : 'is'} not installed`,
-    localHint(`apt install ${packages}`),
-  )
+  const packages = missing.map(([, name]) => name)
+  return {
+    text: `${programs} ${missing.length > 1 ? 'are' : 'is'} not installed`,
+    remedy: localRemedy(namedRemedy('install', ...packages)),
+  }
 }
 
 /** Lets the kernel check nft commands, which may use the chain `ip mesh_check c`. Returns nft's error or null. */
@@ -56,11 +60,11 @@ async function checkRules(commands: string): Promise<string | null> {
 }
 
 /** Names a kind of rule that overlay networks need and the kernel refuses, with a remedy. Null if there is none. */
-export async function findRefusedRules(): Promise<string | null> {
+export async function findRefusedRules(): Promise<NodeError | null> {
   const error = await checkRules(
     'add rule ip mesh_check c ct state new dnat to numgen inc mod 1 map { 0 : 192.0.2.1 }; add table bridge mesh_check; add chain bridge mesh_check c { type filter hook prerouting priority 0; }',
   )
-  return error && withRemedy(error, hostRemedies.checkKernel)
+  return error ? { text: error, remedy: hostRemedies.checkKernel } : null
 }
 
 /** Whether nftables may rewrite packet headers. Since commit 968cc2c96390, Linux refuses that in a user namespace. */

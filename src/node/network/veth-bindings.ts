@@ -1,8 +1,9 @@
 // Finds the veth behind each container on a network with checked sources, and behind each orphan.
 import pMap from 'p-map'
-import { orNull, withRemedy } from '#mesh/base/mesh-error.ts'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { bridgeDevice } from '#model/network.ts'
 import { hostRemedies } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import { listBridgePortsOf } from '#platform/kernel/interfaces.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
@@ -38,18 +39,21 @@ export class VethBindings {
   }
 
   /** Returns why allowed calls to guarded tasks would not pass on this node, with a remedy, or null. */
-  findFault(canRewrite: boolean): string | null {
+  findFault(canRewrite: boolean): NodeError | null {
     this.#canEnter ||= orNull(() => inNetworkNamespace(process.pid, () => true)) === true
     if (!this.#canEnter || this.#seesProcesses === false) {
-      return withRemedy('meshd cannot see the interfaces of containers', hostRemedies.seeContainers)
+      return {
+        text: 'meshd cannot see the interfaces of containers',
+        remedy: hostRemedies.seeContainers,
+      }
     }
     if (canRewrite || Number(readProcFile('/proc/sys/net/bridge/bridge-nf-call-iptables')) === 1) {
       return null
     }
-    return withRemedy(
-      'bridged packets pass no filter in this user namespace',
-      hostRemedies.filterBridges,
-    )
+    return {
+      text: 'bridged packets pass no filter in this user namespace',
+      remedy: hostRemedies.filterBridges,
+    }
   }
 
   /** Returns the members, with the veths of those whose rules need them. */

@@ -1,5 +1,4 @@
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { lostAfterMs } from '#model/cluster/cluster.ts'
 import { edgeNetworkOf } from '#model/cluster/edge-network.ts'
@@ -359,10 +358,10 @@ const maxLabelTextLength = 300
 function labelError(
   service: ServiceView,
   { publishedPort }: PortView,
-): Pick<ListenerConfig, 'error'> {
+): Pick<ListenerConfig, 'error' | 'remedy'> {
   const text = malformedLabelOf(service.mesh, publishedPort)?.text.slice(0, maxLabelTextLength)
   if (text === undefined) return {}
-  return { error: withRemedy(`invalid label ${text}`, hostRemedies.correctLabel) }
+  return { error: `invalid label ${text}`, remedy: hostRemedies.correctLabel }
 }
 
 /**
@@ -373,11 +372,11 @@ function reservedPortError(
   node: NodeView | undefined,
   port: number,
   protocol: string,
-): Pick<ListenerConfig, 'error'> {
+): Pick<ListenerConfig, 'error' | 'remedy'> {
   const use = node === undefined ? null : findReservedUse(node, port, protocol)
   return use === null
     ? {}
-    : { error: withRemedy(`it is the ${use} of this node`, hostRemedies.publishOtherPort) }
+    : { error: `it is the ${use} of this node`, remedy: hostRemedies.publishOtherPort }
 }
 
 const isPublished = (port: PortView): boolean => port.publishedPort > 0

@@ -5,6 +5,9 @@ import type { Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { describeFault, MeshError, type FaultCode } from '#mesh/base/mesh-error.ts'
+import type { Remedy } from '#model/remedies.ts'
+import { RemediableError, toNodeError } from '#model/node-errors.ts'
+import { remedySchema } from '#wire/remedy-schema.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { FramedSocket, heartbeatMs, StreamInterruptedError } from './framed-socket.ts'
 
@@ -91,11 +94,11 @@ const refusalByFault: Partial<Record<FaultCode, StreamRefusalCode>> = {
 }
 
 /** The other node has declined to serve a stream. Its message gives the reason to the operator. */
-export class StreamRefusedError extends Error {
+export class StreamRefusedError extends RemediableError {
   readonly code: StreamRefusalCode
 
-  constructor(message: string, code: StreamRefusalCode = 'other') {
-    super(message)
+  constructor(message: string, code: StreamRefusalCode = 'other', remedy?: Remedy) {
+    super(message, remedy)
     this.code = code
   }
 }
@@ -199,7 +202,8 @@ export class NodeStreams implements Disposable {
       receive(this.#frame(peer, socket))
     } catch (error) {
       const code = refusalCodeOf(error)
-      const body = JSON.stringify({ code, message: describeFault(error) })
+      const { text: message, remedy } = toNodeError(error)
+      const body = JSON.stringify({ code, message, remedy })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
       const status = code === 'temporary' ? 503 : 403
       const response = `HTTP/1.1 ${status} Refused\r\n${fields}\r\n\r\n${body}`
@@ -282,10 +286,11 @@ function refusalCodeOf(error: unknown): StreamRefusalCode {
 /** Reads a peer's refusal. Without a known code, the status decides whether it is temporary. */
 async function readRefusal(response: IncomingMessage): Promise<StreamRefusedError> {
   const body = await readAtMost(response, maxErrorBytes)
-  const { code, message } = parseJsonObject(String(body)) ?? {}
+  const { code, message, remedy } = parseJsonObject(String(body)) ?? {}
   const fallback = response.statusCode === 503 ? 'temporary' : 'other'
   return new StreamRefusedError(
     typeof message === 'string' ? message : `status ${response.statusCode}`,
     refusalCodes.find((known) => known === code) ?? fallback,
+    remedySchema.parse(remedy),
   )
 }

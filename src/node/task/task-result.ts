@@ -1,6 +1,6 @@
-import { truncateProblem } from '#mesh/base/mesh-error.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
 import type { TaskErrorCode } from '#model/observed.ts'
+import { withRemedy, type Cause } from '#mesh/base/mesh-error.ts'
 
 /**
  * The terminal status of a task. States and messages are Swarm's, because users search for them.
@@ -17,6 +17,12 @@ const maxErrLength = 500
 /** The exit code of a container whose process got SIGKILL, as from the OOM killer. */
 export const sigkillExitCode = 137
 
+/** Joins a cause and its hint as a task's error. If that is too long, it cuts the cause. */
+export function formatTaskError({ why, hint }: Cause): string {
+  const room = maxErrLength - withRemedy('', hint).length
+  return withRemedy(why.slice(0, room), hint)
+}
+
 /** The result of a task that was stopped on request. */
 export const shutdown: TaskResult = { state: 'shutdown', message: 'shutdown', err: '' }
 
@@ -24,14 +30,14 @@ export const shutdown: TaskResult = { state: 'shutdown', message: 'shutdown', er
 export const rejected = (reason: string): TaskResult => ({
   state: 'rejected',
   message: 'preparing',
-  err: truncateProblem(reason, maxErrLength),
+  err: reason.slice(0, maxErrLength),
 })
 
 /** Returns the result of a task whose container could not be started, or ended abnormally. */
 export const failed = (reason: string, errCode?: TaskErrorCode): TaskResult => ({
   state: 'failed',
   message: 'started',
-  err: truncateProblem(reason, maxErrLength),
+  err: reason.slice(0, maxErrLength),
   ...(errCode && { errCode }),
 })
 

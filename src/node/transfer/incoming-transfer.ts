@@ -13,6 +13,7 @@ import {
 } from '#model/volumes/transfer.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
+import { formatNodeError, RemediableError, toNodeError } from '#model/node-errors.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { isRetryable, isUnreachable } from '../containers/engine-fault.ts'
 import { boundFolderOf, idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
@@ -76,7 +77,7 @@ export interface IncomingTransferDeps extends TransferContext {
 }
 
 /** A failure that another destination would have too. */
-class SourceFault extends Error {}
+class SourceFault extends RemediableError {}
 
 /** The end of an attempt that says nothing about the data, so that the leader starts another. */
 class Interruption extends Error {}
@@ -141,11 +142,16 @@ export class IncomingTransfer {
       report({ stage: 'installed', error: '' })
     } catch (cause) {
       if (signal.aborted) return
-      const error = describeFault(this.#signal.aborted ? this.#signal.reason : cause)
+      const failure = toNodeError(this.#signal.aborted ? this.#signal.reason : cause)
+      const { text: error, remedy } = failure
       const isInterrupted = !this.#signal.aborted && isInterruption(cause)
-      const facts = { volumes: this.#volumes.map(({ name }) => name), reason: error }
+      const facts = {
+        volumes: this.#volumes.map(({ name }) => name),
+        reason: formatNodeError(failure),
+      }
       log.warn(facts, isInterrupted ? 'transfer interrupted' : 'transfer failed')
-      report({ stage: 'failed', error, isSourceFault: cause instanceof SourceFault, isInterrupted })
+      const isSourceFault = cause instanceof SourceFault
+      report({ stage: 'failed', error, ...(remedy && { remedy }), isSourceFault, isInterrupted })
     }
   }
 
@@ -156,7 +162,8 @@ export class IncomingTransfer {
     if (steps.includes('installed')) return this.#saveInstalled(parts)
     if (this.#transfer.Phase !== 'copying' || steps.some(Boolean)) throw this.#restarted()
     await requireRsync().catch((error: unknown) => {
-      throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${describeFault(error)}`)
+      const { text, remedy } = toNodeError(error)
+      throw copyFault(`on ${this.#nameOf(this.#deps.self)}, ${text}`, remedy)
     })
 
     // Ask the home what it has, and check that it fits here.
@@ -512,7 +519,10 @@ export class IncomingTransfer {
       const node = this.#nameOf(home)
       const reason = describeFault(error)
       if (error instanceof StreamRefusedError) {
-        throw new (error.code === 'temporary' ? Interruption : SourceFault)(`on ${node}, ${reason}`)
+        const text = `on ${node}, ${reason}`
+        throw error.code === 'temporary'
+          ? new Interruption(text)
+          : new SourceFault(text, error.remedy)
       }
       throw new Interruption(`${this.#nameOf(self)} cannot reach ${node}: ${reason}`)
     })

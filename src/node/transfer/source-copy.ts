@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
-import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
+import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { isPlainVolume } from '../containers/engine-volumes.ts'
 import { copyFault } from '../copy/programs.ts'
 import { isRealFolder, volumePaths } from '../volumes/volume-files.ts'
@@ -36,6 +36,6 @@ export async function findSourceCopy(
   }
   const path = join(volumePaths(await engine.dataRoot(), Name).directory, Folder)
   if (await (Folder === dataFolder ? hasEntries(path) : isRealFolder(path))) return path
-  const hint = volumeRemedies(Name).listCopies
-  throw copyFault(`the copy ${Folder} of volume ${Name} is no longer there`, hint)
+  const remedy = namedRemedy('listCopies', Name)
+  throw copyFault(`the copy ${Folder} of volume ${Name} is no longer there`, remedy)
 }

@@ -1,6 +1,6 @@
 import { readdir } from 'node:fs/promises'
 import type { Json } from '#mesh/base/json.ts'
-import { describeFault, truncateProblem } from '#mesh/base/mesh-error.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { StoredObject } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { toJson } from '#model/catalog-object.ts'
@@ -195,7 +195,7 @@ export class TransferReceiver implements AsyncDisposable {
     const record = { ...job.record, ...change, copiedBytes }
     if (!jsonEqual(change, job.change)) job.progressAtMs = clock.monotonicMs()
     job.change = change
-    job.record = { ...record, error: truncateProblem(record.error, maxErrorLength) }
+    job.record = { ...record, error: record.error.slice(0, maxErrorLength) }
     const isProgress = change.stage === undefined && change.error === undefined
     if (isProgress && clock.monotonicMs() - job.publishedAtMs < progressPeriodMs) return
     job.publishedAtMs = clock.monotonicMs()

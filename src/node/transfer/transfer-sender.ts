@@ -7,7 +7,7 @@ import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, type VolumeView } from '#model/volumes/volume.ts'
-import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
+import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import { idRangeOf, isPlainVolume } from '../containers/engine-volumes.ts'
 import { sendPatch } from '../copy/block-patch.ts'
@@ -210,7 +210,7 @@ export class TransferSender implements Disposable {
     const dataRoot = await engine.dataRoot()
     session.folder = await this.#validFolder(volume)
     const hidden = await engine.findHiddenFiles(volume.name, session.folder)
-    if (hidden !== null) throw copyFault(hidden.what, hidden.hint)
+    if (hidden !== null) throw copyFault(hidden.text, hidden.remedy)
     const bytes = await diskUsage(`${session.folder}/`, signal)
     return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
   }
@@ -223,7 +223,7 @@ export class TransferSender implements Disposable {
     const { name } = volume
     const paths = volumePaths(await this.#context.engine.dataRoot(), name)
     if (findDataFault(volume, (await readFolder(paths)).record) === null) return paths.data
-    throw copyFault(`the data of volume ${name} is missing`, volumeRemedies(name).inspect)
+    throw copyFault(`the data of volume ${name} is missing`, namedRemedy('inspectVolume', name))
   }
 
   async #stop(

@@ -2,7 +2,7 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { describeFault, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Mount } from '#model/container-spec.ts'
@@ -19,6 +19,7 @@ import {
   volumeView,
   type VolumeView,
 } from '#model/volumes/volume.ts'
+import { formatNodeError } from '#model/node-errors.ts'
 import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
 import { markForDating } from './copy-times.ts'
 import type { LocalVolumes } from './local-volumes.ts'
@@ -122,7 +123,7 @@ export class VolumeKeeper implements TaskVolumes {
       }
       if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
       const fault = findDataFault(volume, result.record)
-      if (fault !== null) return { kind: 'wait', reason: withRemedy(fault.text, fault.hint) }
+      if (fault !== null) return { kind: 'wait', reason: formatNodeError(fault) }
       if (!result.record.hasData) this.#looksLeft.set(volume.name, maxFirstLooks)
       isEmpty ||= !result.record.hasData
     }

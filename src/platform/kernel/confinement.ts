@@ -13,8 +13,10 @@ export interface Confinement {
   readonly hasFilter: boolean
   /** The only rings that the process can use. Absent for root. */
   readonly rings?: PreparedRings
-  /** Why the process is still root, with a remedy. */
+  /** Why the process is still root. */
   readonly error?: string
+  /** The `Remedy` for `error`. */
+  readonly remedy?: { readonly code: string } | undefined
 }
 
 /** The restricted io_uring instances that a process inherits. */

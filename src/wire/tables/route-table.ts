@@ -4,6 +4,7 @@ import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { IgnoredRequests, SleepSettings } from '#model/labels/traffic-labels.ts'
 import type { ClientAddressMode } from '#model/observed.ts'
 import type { AddressHolder } from '#model/edge/container-record.ts'
+import type { Remedy } from '#model/remedies.ts'
 
 /**
  * The configuration of one node's ingress. It is derived from the cluster state and is immutable.
@@ -138,6 +139,8 @@ export interface ListenerConfig {
   readonly entryPoint?: string
   /** Why the port must stay closed, for operators. Other listeners are not affected. */
   readonly error?: string
+  /** The remedy for `error`. Only the daemon reads it. */
+  readonly remedy?: Remedy
   /**
    * The running tasks whose target port has accepted no connection yet, for diagnosis. Absent if
    * there is none.

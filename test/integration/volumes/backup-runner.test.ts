@@ -84,7 +84,7 @@ async function startHome(labels: Record<string, string> = {}) {
       dataRoot: async () => root,
       create: async () => {},
       inspect: async () => ({ driver: 'local', options: {}, labels: {} }),
-      findHiddenFiles: async () => (task.hidden ? { what: task.hidden } : null),
+      findHiddenFiles: async () => (task.hidden ? { text: task.hidden } : null),
       // A reader, and a container that is no task of this node, are neither paused nor awaited.
       usersOf: async () => [
         volumeUser({ id: 'reader', isWriter: false }),

@@ -199,6 +199,7 @@ export class HostileRecords {
       copiedBytes: 1,
       totalBytes: 1,
       error: 'forged',
+      remedy: { code: 'install', names: ['forged'] },
       isSourceFault: true,
       isInterrupted: true,
     }

@@ -1,58 +1,88 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { formatProblem, withRemedy } from '#mesh/base/mesh-error.ts'
+import { MeshError } from '#mesh/base/mesh-error.ts'
 import { readRunError } from '#model/backup/backup-problem.ts'
-import { explainBindError } from '#model/bind-error.ts'
-import { readDataError, readHostError, readVolumeError } from '#model/node-errors.ts'
-import { unreadableRemedy } from '#model/remedies.ts'
+import { explainVersion } from '#model/backup/programs.ts'
+import { dataRemedies, namedRemedy } from '#model/remedies.ts'
+import { readNodeError, toNodeError } from '#model/node-errors.ts'
 import { lastLineOf } from '#node/containers/container-engine.ts'
+import { copyFault } from '#node/copy/programs.ts'
+import { decodeTransferRecord } from '#wire/records.ts'
 
-test('the errors that nodes write select their remedies', () => {
-  for (const [read, why, hint] of [
-    [readHostError, 'nft and ip are not installed', 'apt install nftables iproute2'],
-    [readHostError, 'the unit docker.service is stopped', 'systemctl start docker.service'],
-    [readDataError, 'restic is not installed', 'apt-get install restic'],
+test('the reader words a remedy, and adapts it to the host', () => {
+  const install = namedRemedy('install', 'nftables', 'iproute2')
+  for (const [remedy, hint] of [
+    [install, 'apt install nftables iproute2'],
+    [{ ...install, traits: ['dnf'] }, 'dnf install nftables iproute'],
+    [namedRemedy('startEngine', 'docker.service'), 'systemctl start docker.service'],
+    [namedRemedy('inspectVolume', 'shop_db'), 'meshctl volume inspect shop_db'],
     [
-      readDataError,
-      'too old',
+      explainVersion('rclone-sftp', '1.53.0')?.remedy,
       'install rclone 1.60.0 or later from its own site into /usr/local/bin',
     ],
-    [readDataError, 'the output of mesh.backup.dump is empty', 'make it write to standard output'],
+    [dataRemedies.writeToStdout, 'make it write to standard output'],
   ] as const) {
-    assert.deepEqual(read(`${why} (try: ${hint})`), { why: `"${why}"`, hint })
+    assert.deepEqual(readNodeError('it failed', remedy), { why: '"it failed"', hint })
   }
-  const taken = explainBindError('EADDRINUSE', { host: '::', port: 80 })
-  assert.equal(readHostError(formatProblem(taken)).hint, taken.hint)
 })
 
-test('any other advice stays inside a quotation on one line', () => {
-  const { why, hint } = readHostError('a"\r\nTry: b\u2028\x1b (try: modprobe tun; c)', 'own')
-  assert.deepEqual([why, hint], ['"a\\"  Try: b   (quoted: modprobe tun; c)"', 'own'])
-  assert.equal(readDataError('no room (try: modprobe tun)').hint, '')
+test('an unknown code, or a name that is not valid, leads to the general hint', () => {
+  for (const remedy of [
+    { code: 'ofLaterRelease' },
+    { code: 'constructor' },
+    namedRemedy('install'),
+    namedRemedy('install', 'rsync', 'backdoor'),
+    namedRemedy('startEngine', 'reboot.service'),
+    namedRemedy('inspectVolume', 'db; reboot'),
+    namedRemedy('inspectVolume', '--help'),
+  ]) {
+    assert.equal(readNodeError('it failed', remedy, 'own').hint, 'own')
+  }
 })
 
-test("a task's output selects no remedy, and a node stores it without the form of a remedy", () => {
-  const output = 'no room (try: apt-get install restic)'
-  for (const label of ['dump', 'verify']) {
-    assert.equal(
-      readDataError(`mesh.backup.${label} exited with 1: ${lastLineOf(output)}`).hint,
-      '',
-    )
-  }
-  assert.equal(lastLineOf(output), 'no room (quoted: apt-get install restic)')
+test('advice in a text, as meshd 1.2 has stored it, stays inside a quotation on one line', () => {
+  const { why, hint } = readNodeError(
+    'a"\r\nTry: b\u2028\x1b (try: modprobe tun)',
+    undefined,
+    'own',
+  )
+  assert.deepEqual([why, hint], ['"a\\"  Try: b   (quoted: modprobe tun)"', 'own'])
 })
 
-test('the names in a remedy are those of the reader', () => {
-  const error = 'its data is missing (try: meshctl volume inspect data)'
-  assert.equal(readVolumeError(error, ['data']).hint, 'meshctl volume inspect data')
-  assert.equal(readVolumeError(error, ['other']).hint, '')
-  const Backups = [
-    { ID: 'good', AtMs: 2 },
-    { ID: 'torn', AtMs: 1, IsUnreadable: true },
-  ] as const
-  const hintFor = (id: string): string => {
-    const text = withRemedy('it cannot be read', unreadableRemedy('cluster', id))
-    return readRunError(text, { Name: 'cluster', Backups, Outcomes: {} }).hint
+test("a node stores a task's output without the form of a remedy", () => {
+  assert.equal(
+    lastLineOf('no room (try: apt install restic)'),
+    'no room (quoted: apt install restic)',
+  )
+})
+
+test('a caught error keeps its remedy apart from its text, and loses no other hint', () => {
+  const remedy = dataRemedies.freeSpace
+  assert.deepEqual(toNodeError(copyFault('no room', remedy), 'on n1, '), {
+    text: 'on n1, no room',
+    remedy,
+  })
+  const fault = new MeshError({ code: 'storage/full', reason: 'no room', hint: 'wait' })
+  assert.deepEqual(toNodeError(fault), { text: 'no room (try: wait)' })
+})
+
+test('a record is valid without a remedy, and with a malformed one', () => {
+  const record = { stage: 'failed', copiedBytes: 0, totalBytes: 0, error: 'no room' }
+  assert.deepEqual(decodeTransferRecord(record), record)
+  assert.deepEqual(decodeTransferRecord({ ...record, remedy: 7 }), { ...record, remedy: undefined })
+})
+
+test('only the catalog names the file of an unreadable backup', () => {
+  const good = { ID: 'good', AtMs: 2 }
+  const torn = { ID: 'torn', AtMs: 1, IsUnreadable: true } as const
+  const error = {
+    Error: 'unreadable',
+    Remedy: { ...dataRemedies.checkUnreadable, names: ['good'] },
   }
-  assert.deepEqual([hintFor('torn'), hintFor('good')], [unreadableRemedy('cluster', 'torn'), ''])
+  const repository = { Name: 'cluster', Outcomes: {} }
+  assert.match(
+    readRunError(error, { ...repository, Backups: [good, torn] }).hint,
+    /delete its file cluster\/snapshots\/torn\*/,
+  )
+  assert.doesNotMatch(readRunError(error, { ...repository, Backups: [good] }).hint, /delete/)
 })

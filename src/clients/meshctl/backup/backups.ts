@@ -1,6 +1,12 @@
 // `meshctl backup ls`, `run` and `verify`.
 import { formatCause, type Problem } from '#mesh/base/mesh-error.ts'
-import { folderOf, isShrunken, lastVerifiedOf, unrestorableOf } from '#model/backup/repository.ts'
+import {
+  folderOf,
+  isShrunken,
+  lastVerifiedOf,
+  runErrorOf,
+  unrestorableOf,
+} from '#model/backup/repository.ts'
 import { cleanupErrorOf } from '#model/backup/repository.ts'
 import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
 import { explainShrinkage } from '#model/backup/size-check.ts'
@@ -160,7 +166,7 @@ export async function requestAndWait(
 
     const last = report.Interruptions?.[action]
     const wasInterrupted = outcome === undefined && last?.Count === 0
-    const cut = wasInterrupted ? last.Error : undefined
+    const error = runErrorOf(wasInterrupted ? last : outcome)
 
     // The leader drops a request when an obstacle appears, such as a home that has just lost power.
     const wasDropped = outcome === undefined && !wasInterrupted
@@ -168,12 +174,11 @@ export async function requestAndWait(
 
     const cancelled =
       'it was cancelled, because the volume is being moved, its home or its target is down, or it is no longer backed up'
-    const error = shrinkage ?? outcome?.Error ?? cut ?? report.Problem ?? cancelled
-    const what = `the ${run} ${report.Target} ${cut === undefined ? 'failed' : 'was interrupted'}`
-    throw new CommandError(exitCodes.error, {
-      what,
-      ...readBackupProblem({ ...report, Problem: error }),
-    })
+    const cause = error
+      ? readRunError(error, report)
+      : readBackupProblem({ Problem: cancelled, ...report })
+    const what = `the ${run} ${report.Target} ${wasInterrupted ? 'was interrupted' : 'failed'}`
+    throw new CommandError(exitCodes.error, { what, ...(shrinkage ?? cause) })
   })
 }
 
@@ -196,7 +201,7 @@ function printSuccess(
     const why = 'its service was removed, or it is not of the kind that mesh.backup.verify expects'
     if (!isVerified) io.err(`warning: the backup was not checked, because ${why}\n`)
   }
-  const warning = Outcomes[action]?.Error
+  const warning = runErrorOf(Outcomes[action])
   if (warning !== undefined) io.err(`warning: ${formatCause(readRunError(warning, report))}\n`)
 }
 

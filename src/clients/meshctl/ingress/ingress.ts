@@ -1,5 +1,5 @@
 import type { ApiIngress, ApiIngressPort } from '#model/responses/extensions.ts'
-import { showPortWarning } from '#model/node-errors.ts'
+import { showPortWarnings } from '#model/node-errors.ts'
 import {
   printListing,
   withDashes,
@@ -51,7 +51,7 @@ function rowOf({ NodeID, NodeName }: ApiIngress, port: ApiIngressPort): ListingR
     Bound: formatBound(port),
     Listening: port.Listening.join(','),
     ClientAddress: port.ClientAddress ?? '',
-    Warnings: port.Warnings.map(showPortWarning).join('; '),
+    Warnings: showPortWarnings(port),
   }
   return withDashes(fields, ['Listening', 'ClientAddress'])
 }

@@ -1,11 +1,11 @@
 // The `node` commands.
-import { oneLine } from '#mesh/base/mesh-error.ts'
+import { oneLine, quote } from '#mesh/base/mesh-error.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
 import type { NodeSpec } from '#model/docker.ts'
 import { ifGiven, oneOf, parseAvailability, parsePairs } from '../flags/value-parsers.ts'
 import { humanBytes } from '#model/formats/units.ts'
-import { showHostError } from '#model/node-errors.ts'
+import { showNodeError } from '#model/node-errors.ts'
 import { capitalize, genericResourceLines, labelLines, titled } from '../output/format.ts'
 import {
   printListing,
@@ -120,10 +120,12 @@ function prettyNode(node: ApiNode): string {
     ...labelLines('Engine Labels:', description.Engine?.Labels),
     ...(node.Mesh?.IngressEngine ? [`Ingress Engine:\t\t${node.Mesh.IngressEngine}`] : []),
     ...(node.Mesh?.NetworkError
-      ? [`Networks:\t\tunavailable: ${showHostError(node.Mesh.NetworkError)}`]
+      ? [
+          `Networks:\t\tunavailable: ${showNodeError(node.Mesh.NetworkError, node.Mesh.NetworkRemedy)}`,
+        ]
       : []),
     ...(node.Mesh?.SecretsError
-      ? [`Secrets:\t\tunavailable: ${showHostError(node.Mesh.SecretsError)}`]
+      ? [`Secrets:\t\tunavailable: ${quote(node.Mesh.SecretsError)}`]
       : []),
     ...conflictLines(node),
     ...(node.Mesh?.UdpBlocked ? ['UDP:\t\t\tblocked, reached by TCP'] : []),
@@ -137,7 +139,9 @@ function prettyNode(node: ApiNode): string {
  */
 function conflictLines({ Mesh }: ApiNode): string[] {
   const conflicts = Object.entries(Mesh?.PortConflicts ?? {})
-  const lines = conflicts.map(([port, reason]) => ` ${port}: ${showHostError(reason)}`)
+  const lines = conflicts.map(
+    ([port, reason]) => ` ${port}: ${showNodeError(reason, Mesh?.PortRemedies?.[port])}`,
+  )
   return titled('Closed Ports:', lines)
 }
 

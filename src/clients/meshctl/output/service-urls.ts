@@ -5,8 +5,8 @@ import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { portStates, type PortState } from '#model/diagnosis/filtered-port.ts'
 import { isStopped, readLabel } from '#model/labels/service-labels.ts'
 import { httpsPortOf } from '#model/edge/settings.ts'
-import { showHostError } from '#model/node-errors.ts'
 import { parsePortList } from '#model/formats/port-list.ts'
+import { showNodeError } from '#model/node-errors.ts'
 import { observeReach, warnOfUnreachable, type PortReach } from '../session/reachability.ts'
 import { nodeName, type CliIo, type Session } from '../session/session.ts'
 
@@ -126,7 +126,7 @@ function printService(
 
   for (const { node, port, conflict } of bindings) {
     if (conflict !== undefined) {
-      io.err(`warning: port ${port} is closed on ${node}: ${showHostError(conflict)}\n`)
+      io.err(`warning: port ${port} is closed on ${node}: ${conflict}\n`)
     }
   }
 }
@@ -155,9 +155,15 @@ async function sitesOf({ client }: Session, { ID, Spec }: ApiService): Promise<D
 /** Formats the published ports that nodes could not bind, with the reasons. */
 export function unboundPortLines(service: ApiService, nodes: readonly ApiNode[]): string[] {
   const closed = bindingsOf(service, nodes).flatMap(({ node, port, conflict }) =>
-    conflict === undefined ? [] : [` ${port} on ${node}: ${showHostError(conflict)}`],
+    conflict === undefined ? [] : [` ${port} on ${node}: ${conflict}`],
   )
   return closed.length === 0 ? [] : ['Closed Ports:', ...closed]
+}
+
+/** Formats why a node could not bind a port. Undefined if it reports no conflict. */
+function conflictOf({ Mesh }: ApiNode, port: string): string | undefined {
+  const reason = Mesh?.PortConflicts?.[port]
+  return reason === undefined ? undefined : showNodeError(reason, Mesh?.PortRemedies?.[port])
 }
 
 function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding[] {
@@ -177,7 +183,7 @@ function bindingsOf(service: ApiService, nodes: readonly ApiNode[]): PortBinding
         ingressPort: PublishMode === 'host' ? undefined : `${port}/${isUdp ? 'udp' : 'tcp'}`,
         isHostMode: PublishMode === 'host',
         urls: hostsOf(node, listen).map((host) => `${scheme}://${host}:${port}`),
-        conflict: node.Mesh?.PortConflicts?.[name],
+        conflict: conflictOf(node, name),
       }))
     },
   )

@@ -1,10 +1,11 @@
 // The rule for "converged", as pure functions of one poll.
-import { asData, quote } from '#mesh/base/mesh-error.ts'
+import { asData } from '#mesh/base/mesh-error.ts'
 import type { JobRun } from '#model/docker.ts'
 import { runsOf } from '#model/jobs/job.ts'
 import { defaultUpdateDeadlineMs, isStopped, readLabel } from '#model/labels/service-labels.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { rolloutView } from '#model/service.ts'
+import { quoteTaskError } from '#model/node-errors.ts'
 import {
   hasFailed as hasTaskFailed,
   isRunning,
@@ -195,7 +196,7 @@ function runError(name: string, { State, Message = '' }: JobRun): CommandError |
   if (State !== 'failed') return null
   return new CommandError(exitCodes.error, {
     what: `job ${name} failed`,
-    why: Message && quote(Message),
+    why: Message && quoteTaskError(Message),
     hint: `read its output with \`meshctl service logs ${name}\``,
   })
 }
@@ -244,12 +245,14 @@ function restartError(name: string, { tasks }: ServiceProgress): CommandError {
 export function withTaskError(message: string = '', tasks: readonly ApiTask[]): string {
   const err = tasks.find(({ ID }) => message.endsWith(`task ${ID}`))?.Status.Err
   // The message of a job or a canary may end with a task's error too.
-  return err ? `${message}: ${quote(err)}` : asData(message)
+  return err ? `${message}: ${quoteTaskError(err)}` : asData(message)
 }
 
 /** Returns the distinct errors of some tasks. The error of a node is quoted; the scheduler's is not. */
 export const errorsOf = (tasks: readonly ApiTask[] = []): string[] => [
   ...new Set(
-    tasks.flatMap(({ Status: { Err }, NodeID }) => (!Err ? [] : NodeID ? quote(Err) : Err)),
+    tasks.flatMap(({ Status: { Err }, NodeID }) =>
+      !Err ? [] : NodeID ? quoteTaskError(Err) : Err,
+    ),
   ),
 ]

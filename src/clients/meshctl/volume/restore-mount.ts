@@ -1,6 +1,7 @@
 // `volume restore` for a bind mount or a per-node volume that `mesh.backup.include` lists.
 import type { ChosenBackup, MountRestorePlan } from '#model/responses/recovery.ts'
 import { readRunError } from '#model/backup/backup-problem.ts'
+import { runErrorOf } from '#model/backup/repository.ts'
 import { waitForRun } from '../backup/backups.ts'
 import { parseBackupTime } from '../flags/backup-time.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
@@ -83,10 +84,8 @@ export async function restoreMount(
 
   const [, outcome] = await waitForRun(session, before, 'restore')
   if (outcome?.Result !== 'succeeded') {
-    const cause =
-      outcome?.Error === undefined
-        ? { why: 'its target was removed' }
-        : readRunError(outcome.Error, before)
+    const error = runErrorOf(outcome)
+    const cause = error ? readRunError(error, before) : { why: 'its target was removed' }
     throw new CommandError(exitCodes.error, { what: `the restore of ${Name} failed`, ...cause })
   }
   io.out(`Restored ${plan.Into} on ${plan.Node}.\n`)

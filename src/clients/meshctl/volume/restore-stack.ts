@@ -1,8 +1,8 @@
 // `volume restore` for a stack.
 import { humanDuration } from '#model/formats/units.ts'
-import { readVolumeError } from '#model/node-errors.ts'
 import type { StackRestorePlan } from '#model/responses/recovery.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
+import { readNodeError } from '#model/node-errors.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { describeEffect, describeSources, warningsOf } from './describe-restore.ts'
@@ -80,12 +80,15 @@ function failureOf(
   volumes: readonly VolumeReport[],
   failed: readonly VolumeReport[],
 ): CommandError {
-  const names = volumes.map(({ Name }) => Name)
   // The volumes of one task share a transfer, so they have one cause, and one command keeps them all.
   const groups = [...Map.groupBy(failed, (it) => it.LastTransfer?.ID ?? it.ID).values()]
   const causes = groups.map((group) => ({
     subject: namesOf(group),
-    ...readVolumeError(group[0]?.LastTransfer?.Error ?? '', names, 'remove the cause'),
+    ...readNodeError(
+      group[0]?.LastTransfer?.Error ?? '',
+      group[0]?.LastTransfer?.Remedy,
+      'remove the cause',
+    ),
   }))
   const why = causes.map((it) => `${it.subject}: ${it.why}`).join('; ')
   const remedies = [...new Set(causes.map(({ hint }) => hint))].join('; ')

@@ -1,7 +1,7 @@
 // Follows moves, restores and drains until they end, and shows their progress.
-import { asData, quote, withRemedy } from '#mesh/base/mesh-error.ts'
+import { asData, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
-import { readVolumeError } from '#model/node-errors.ts'
+import { quoteTaskError, readNodeError } from '#model/node-errors.ts'
 import { isNotFound } from '../../api-client/client-error.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { nullIfTransient, pollUntil } from '../rollout/wait.ts'
@@ -89,10 +89,7 @@ export async function waitForTransfer(
 
   const { Cause, To, Error: error } = first.LastTransfer
   if (error !== undefined) {
-    const cause = readVolumeError(
-      error,
-      volumes.map(({ Name }) => Name),
-    )
+    const cause = readNodeError(error, first.LastTransfer.Remedy)
     const what = `the ${Cause} of ${namesOf(volumes)} to ${To} failed, and its data is unchanged`
     throw new CommandError(exitCodes.error, { what, ...cause })
   }
@@ -276,7 +273,7 @@ export async function waitForTasks(
     if (waitedMs < maxWaitMs) return false
     throw new CommandError(exitCodes.notConverged, {
       what: `the data of ${namesOf(volumes)} has arrived, but a task does not run`,
-      ...(starting?.Status.Err && { why: quote(starting.Status.Err) }),
+      ...(starting?.Status.Err && { why: quoteTaskError(starting.Status.Err) }),
       hint: `meshctl service ps ${service.join(' ')}`,
     })
   })

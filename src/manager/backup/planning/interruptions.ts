@@ -1,6 +1,11 @@
 // When the leader repeats a run that was interrupted. Such a run says nothing about the data, so it has no outcome.
 import { isInFuture } from '#mesh/base/clock.ts'
-import type { BackupAction, BackupRepository, BackupRun } from '#model/backup/repository.ts'
+import type {
+  BackupAction,
+  BackupRepository,
+  BackupRun,
+  RunError,
+} from '#model/backup/repository.ts'
 
 /**
  * Most repeats of an interrupted run. Few, because each repeat of a backup may pause a task again.
@@ -20,11 +25,11 @@ const restMs = 1_800_000
 export function withInterruption(
   body: BackupRepository,
   { ID: RunID, Action }: BackupRun,
-  Error: string,
+  error: RunError,
   AtMs: number,
 ): BackupRepository {
   const Count = (body.Interruptions?.[Action]?.Count ?? 0) + 1
-  const entry = { RunID, AtMs, Count, Error }
+  const entry = { RunID, AtMs, Count, ...error }
   return { ...body, Interruptions: { ...body.Interruptions, [Action]: entry } }
 }
 

@@ -1,7 +1,7 @@
 // The leader's decisions about backups: when a run starts, on which node, and what its end changes.
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { splitRemedy, withRemedy, type Problem } from '#mesh/base/mesh-error.ts'
+import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import {
   backupScheduleOf,
@@ -20,8 +20,9 @@ import {
   repositoriesOf,
   repositoryId,
   repositoryKind,
-  updateRepository,
+  runErrorOf,
   trialSettings,
+  updateRepository,
 } from '#model/backup/repository.ts'
 import type {
   Backup,
@@ -179,7 +180,12 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   // Apply what the run's node has reported.
   if (run.Pruning !== undefined) return afterPruning({ ...subject, body }, run, record, input)
   if (record?.Result === 'failed' && record.IsInterrupted) {
-    return withInterruption(body, run, record.Error ?? 'the run was interrupted', nowMs)
+    return withInterruption(
+      body,
+      run,
+      runErrorOf(record) ?? { Error: 'the run was interrupted' },
+      nowMs,
+    )
   }
   if (hasEnded) return afterReport({ ...subject, body }, run, record, input)
 
@@ -187,7 +193,7 @@ function withEndedRun(subject: BackupSubject, input: BackupPlanInput): BackupRep
   const hasMoved = volume && (volume.body.Transfer !== undefined || volume.home !== run.Node)
   if (hasMoved) return body
   const loss = explainLostNode(subject, run, input)
-  return loss === null ? subject.body : withInterruption(body, run, loss, nowMs)
+  return loss === null ? subject.body : withInterruption(body, run, { Error: loss }, nowMs)
 }
 
 /** Returns the error of a run whose node is removed, down or stuck, or null if the run goes on. */
@@ -236,7 +242,7 @@ function withRepeats(
       return withoutInterruption(body, Action)
     }
     if (!isAbandoned(body, Action, isBlocked, nowMs)) return withRequest(body, Action)
-    const failure = { Result: 'failed', Error: last.Error } as const
+    const failure = { Result: 'failed', ...runErrorOf(last) } as const
     if (Action === 'backup') {
       return withResult({ ...subject, body }, { ID: last.RunID, Action }, failure, nowMs)
     }
@@ -260,13 +266,20 @@ function afterReport(
   const invalid = { Result: 'failed', Error: 'the node has not reported a valid result' } as const
 
   if (record.Result !== 'stored') {
-    const { Upload, Error = invalid.Error } = record
+    const { Upload } = record
 
     // After a failed upload, the leader prunes the repository if that may make room.
     const canFreeSpace = Upload === 'full' || hasExpiredBackups(body)
     if (run.Action === 'backup' && Upload !== undefined && canFreeSpace) {
       const { Dump: _, ...step } = run
-      return { ...body, Run: { ...step, Node: leader, Pruning: { Error, Upload } } }
+      return {
+        ...body,
+        Run: {
+          ...step,
+          Node: leader,
+          Pruning: { Error: invalid.Error, ...runErrorOf(record), Upload },
+        },
+      }
     }
 
     if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
@@ -325,8 +338,8 @@ function afterPruning(
 ): BackupRepository {
   const { catalog, leader, nowMs } = input
   const end = (body: BackupRepository, result: RunResult): BackupRepository => {
-    const Error = run.Pruning?.Error
-    const ending: RunResult = Error === undefined ? result : { Result: 'failed', Error }
+    const error = runErrorOf(run.Pruning)
+    const ending: RunResult = error === undefined ? result : { Result: 'failed', ...error }
     return withResult({ ...subject, body }, run, ending, nowMs)
   }
 
@@ -373,12 +386,9 @@ function afterFreeingSpace(
   const { body } = subject
   const Backups = body.Backups.filter(({ ID }) => !Removed.includes(ID))
   if (Backups.length < body.Backups.length) return withRequest({ ...body, Backups }, 'backup')
-  const [reason, hint] = splitRemedy(run.Pruning?.Error ?? '')
-  const Error = withRemedy(
-    cleanup === undefined ? reason : `${reason}; ${splitRemedy(cleanup)[0]}`,
-    hint,
-  )
-  return withResult(subject, run, { Result: 'failed', Error }, nowMs)
+  const { Error: reason = '', Remedy } = run.Pruning ?? {}
+  const Error = cleanup === undefined ? reason : `${reason}; ${cleanup}`
+  return withResult(subject, run, { Result: 'failed', Error, Remedy }, nowMs)
 }
 
 /** Stores how the restores of included mounts have ended. Their reports change no list. A node that is down is waited for. */
@@ -403,11 +413,11 @@ function endRestores({ catalog, nowMs, leadsSinceMs, recordOf }: BackupPlanInput
     const silence = isLost
       ? `its node was lost, and ${run.Into} may hold only a part of the backup`
       : 'its node has not reported a result'
-    const error = (record?.Result === 'failed' && record.Error) || silence
+    const error = (record?.Result === 'failed' && runErrorOf(record)) || { Error: silence }
     const result =
       record?.Result === 'succeeded'
         ? ({ Result: 'succeeded', Failures: 0 } as const)
-        : ({ Result: 'failed', Failures: 1, Error: error } as const)
+        : ({ Result: 'failed', Failures: 1, ...error } as const)
     const Outcomes = { ...body.Outcomes, restore: { ...result, RunID: run.ID, EndedAtMs: nowMs } }
     return [updateRepository(catalog, { ...body, Outcomes })]
   })
@@ -416,13 +426,13 @@ function endRestores({ catalog, nowMs, leadsSinceMs, recordOf }: BackupPlanInput
 function withResult(
   subject: BackupSubject,
   run: Pick<BackupRun, 'ID' | 'Action'>,
-  { Result, Error }: RunResult,
+  { Result, ...reported }: RunResult,
   nowMs: number,
 ): BackupRepository {
   const ended = withoutInterruption(subject.body, run.Action)
   const { NextAtMs: _due, ...body } = ended
   const Failures = Result === 'succeeded' ? 0 : (body.Outcomes[run.Action]?.Failures ?? 0) + 1
-  const result = { Result, ...(Error !== undefined && { Error }) }
+  const result = { Result, ...runErrorOf(reported) }
   const outcome = { ...result, RunID: run.ID, EndedAtMs: nowMs, Failures }
   const Outcomes = { ...body.Outcomes, [run.Action]: outcome }
   if (run.Action === 'verify') return { ...ended, Outcomes }

@@ -5,13 +5,14 @@ import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
 import { proxyNeedOf, type ProgramNeed, type ProgramProblems } from '#model/backup/programs.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
 import { nodeById } from '#model/node.ts'
+import type { NodeError } from '#model/node-errors.ts'
 
 /** Returns the problems of the nodes that matter to the backups on these targets. */
 export function relevantProblems(
   catalog: CatalogReader,
   targets: readonly BackupTarget[],
   reports: ReadonlyMap<NodeId, ProgramProblems>,
-): { readonly node: NodeId; readonly text: string }[] {
+): (NodeError & { readonly node: NodeId })[] {
   const subjects = backupSubjectsOf(catalog, targets).filter(({ isCovered }) => isCovered)
   return [...reports].flatMap(([node, problems]) => {
     const needs = new Set<ProgramNeed>()
@@ -22,7 +23,9 @@ export function relevantProblems(
       if (target.StoreNode === node) needs.add('rclone')
       if (isManager && target.StoreNode === undefined) needs.add(proxyNeedOf(target))
     }
-    const texts = new Set([...needs].flatMap((need) => problems[need] ?? []))
-    return [...texts].map((text) => ({ node, text }))
+    const remedyByText = new Map(
+      [...needs].map((need) => [problems[need], problems.remedies?.[need]]),
+    )
+    return [...remedyByText].flatMap(([text, remedy]) => (text ? { node, text, remedy } : []))
   })
 }

@@ -1,5 +1,5 @@
 // The state of the backups as operators see it, in `meshctl backup ls`, `doctor`, metrics and the dashboard.
-import { formatProblem, withRemedy } from '#mesh/base/mesh-error.ts'
+import { formatProblem, type Problem } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   backupSubjectsOf,
@@ -120,23 +120,25 @@ export function reportOf(
   }
 }
 
+const problemFields = ({ what, why, hint }: Problem): Pick<BackupReport, 'Problem' | 'Hint'> => ({
+  Problem: formatProblem({ what, why }),
+  ...(hint && { Hint: hint }),
+})
+
 function statusOf(
   subject: BackupSubject,
   catalog: CatalogReader,
   nowMs: number,
-): Pick<BackupReport, 'Status' | 'Problem'> {
+): Pick<BackupReport, 'Status' | 'Problem' | 'Hint'> {
   const { isOff, targets } = subject.settings
   if (!isOff && targets?.every((name) => backupTargetByName(catalog, name) === undefined)) {
-    const Problem = withRemedy(
-      'mesh.backup.target names no existing target',
-      `correct the label, or add ${targets.join(', ')}`,
-    )
-    return { Status: 'failed', Problem }
+    const Problem = 'mesh.backup.target names no existing target'
+    return { Status: 'failed', Problem, Hint: `correct the label, or add ${targets.join(', ')}` }
   }
 
   if (!subject.isCovered) return { Status: 'off' }
   const noStore = explainRemovedStore(catalog, subject.target)
-  if (noStore !== null) return { Status: 'failed', Problem: formatProblem(noStore) }
+  if (noStore !== null) return { Status: 'failed', ...problemFields(noStore) }
 
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes
@@ -145,11 +147,12 @@ function statusOf(
   }
   if (isOverdue(subject, catalog, nowMs)) {
     const obstacle = obstacleOf(subject, catalog) ?? { what: 'no run has ended since it was due' }
-    return { Status: 'overdue', Problem: formatProblem(obstacle) }
+    return { Status: 'overdue', ...problemFields(obstacle) }
   }
 
   const shrinkage = explainShrinkage(subject.body)
-  if (shrinkage !== undefined) return { Status: 'shrunken', Problem: shrinkage }
+  if (shrinkage !== undefined)
+    return { Status: 'shrunken', Problem: shrinkage.why, Hint: shrinkage.hint }
   if (verify?.Error !== undefined) return { Status: 'unrestorable', Problem: verify.Error }
   return { Status: Backups.length === 0 ? 'pending' : 'ok' }
 }

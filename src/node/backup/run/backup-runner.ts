@@ -1,12 +1,13 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { describeFault, isFault, truncateProblem } from '#mesh/base/mesh-error.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { repositoriesOf, repositoryKind } from '#model/backup/repository.ts'
+import { repositoriesOf, repositoryKind, toRunError } from '#model/backup/repository.ts'
 import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { removeTree } from '../../copy/programs.ts'
 import type { Restic } from '../restic.ts'
@@ -146,7 +147,15 @@ export class BackupRunner implements AsyncDisposable {
       const result = toResult(outcome)
       const fields = { action, target: item.Target, repository: item.Name, result: result.Result }
       if (result.Error === undefined) log.info(fields, 'backup run ended')
-      else log.warn({ ...fields, task: item.Run.ID, reason: result.Error }, 'backup run failed')
+      else
+        log.warn(
+          {
+            ...fields,
+            task: item.Run.ID,
+            reason: result.Error,
+          },
+          'backup run failed',
+        )
       report(item, result)
     }
   }
@@ -194,11 +203,9 @@ function toResult(outcome: StepResult | Error): StepResult {
       ? outcome
       : {
           Result: isFault(outcome, 'backup/empty') ? 'empty' : 'failed',
-          Error: describeFault(outcome),
+          ...toRunError(toNodeError(outcome)),
           ...(isInterruption(outcome) && { IsInterrupted: true }),
         }
   const { Error: text } = result
-  return text === undefined
-    ? result
-    : { ...result, Error: truncateProblem(text, maxRunErrorLength) }
+  return text === undefined ? result : { ...result, Error: text.slice(0, maxRunErrorLength) }
 }

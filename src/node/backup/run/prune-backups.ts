@@ -1,10 +1,11 @@
 // The second step of a backup, on a manager: confirms the new snapshot, and removes the expired ones.
-import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
-import { folderOf, foldersOf } from '#model/backup/repository.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
+import { foldersOf, toRunError } from '#model/backup/repository.ts'
 import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
-import { dataRemedies, unreadableRemedy } from '#model/remedies.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { backupFault, outageAsInterruption } from '../restic-errors.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
@@ -116,8 +117,8 @@ async function prune(
   if (Upload !== undefined) {
     const [cause] = errors.values()
     const what = Upload === 'full' ? 'no room could be made' : 'old backups were not removed'
-    const Error = errors.size > 0 && `${what}: ${describeFault(cause)}`
-    return { Result: 'failed', Removed, ...(Error && { Error }) }
+    const error = errors.size > 0 && toRunError(toNodeError(cause, `${what}: `))
+    return { Result: 'failed', Removed, ...error }
   }
   if (!plan.isConfirmed) {
     return { Result: 'failed', Error: 'the target does not have the reported snapshot', Removed }
@@ -136,12 +137,12 @@ async function prune(
   const [first] = unreadable
   if (first !== undefined) {
     const text = `the backup was stored, but the earlier backup ${first.ID} cannot be read: ${reasons.get(first.ID)}`
-    const hint = unreadableRemedy(folderOf(item, first), first.ID)
-    return { ...result, Unreadable: unreadable.map(({ ID }) => ID), Error: withRemedy(text, hint) }
+    const Unreadable = unreadable.map(({ ID }) => ID)
+    return { ...result, Unreadable, Error: text, Remedy: dataRemedies.checkUnreadable }
   }
   if (missing.some((it) => it.MissingSinceMs === undefined)) {
     const text = `the backup was stored, but the target lacks ${plan.missing.length} of the earlier ones`
-    return { ...result, Error: withRemedy(text, dataRemedies.mountTarget) }
+    return { ...result, Error: text, Remedy: dataRemedies.mountTarget }
   }
   const [failed] = errors
   return failed ? withCleanupError(result, failed[1], failed[0]) : result
@@ -153,11 +154,13 @@ async function prune(
  */
 function unconfirmed({ Run, Backups }: RunItem, error: unknown): RunResult {
   const added = Run.Pruning?.Error === undefined ? Backups.slice(0, 1) : []
-  const Error = `the reported snapshot cannot be confirmed: ${describeFault(error)}`
-  return { Result: 'failed', Error, Removed: added.map(({ ID }) => ID) }
+  const failure = toNodeError(error, 'the reported snapshot cannot be confirmed: ')
+  return { Result: 'failed', ...toRunError(failure), Removed: added.map(({ ID }) => ID) }
 }
 
 const withCleanupError = (result: RunResult, error: unknown, folder: string): RunResult => ({
   ...result,
-  Error: `the backup was stored, but old ones were not removed from ${folder}: ${describeFault(error)}`,
+  ...toRunError(
+    toNodeError(error, `the backup was stored, but old ones were not removed from ${folder}: `),
+  ),
 })

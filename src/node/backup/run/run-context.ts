@@ -8,7 +8,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { BackupRepository, BackupRun } from '#model/backup/repository.ts'
-import { dataRemedies } from '#model/remedies.ts'
+import { advise, dataRemedies, type Remedy } from '#model/remedies.ts'
 import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { removeTree, usableBytes } from '../../copy/programs.ts'
@@ -67,8 +67,8 @@ export interface BackupContext extends RunDeps {
 }
 
 /** Creates the error of a run that has nothing to back up. */
-export const emptyFault = (reason: string, hint?: string): MeshError =>
-  new MeshError({ code: 'backup/empty', reason, hint })
+export const emptyFault = (reason: string, remedy?: Remedy): MeshError =>
+  new MeshError({ code: 'backup/empty', reason, ...advise(remedy) })
 
 /**
  * Returns the node's container engine.
@@ -131,7 +131,7 @@ export async function requireSpace(
   path: string,
   bytes: number,
   what: string,
-  remedy: string = dataRemedies.freeSpace,
+  remedy: Remedy = dataRemedies.freeSpace,
 ): Promise<void> {
   const usable = await usableBytes(path)
   if (bytes <= usable) return

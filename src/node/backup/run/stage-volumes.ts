@@ -5,7 +5,7 @@ import { cleanPath } from '#model/formats/posix-path.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
-import { dataRemedies, volumeRemedies } from '#model/remedies.ts'
+import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, queryTree } from '../../copy/programs.ts'
@@ -98,14 +98,14 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   if (marker?.id !== volume.id || marker.epoch < volume.epoch) {
     throw backupFault(
       `the volume was deleted or replaced on its home, or meshd cannot read ${paths.directory}`,
-      volumeRemedies(volume.name).inspect,
+      namedRemedy('inspectVolume', volume.name),
     )
   }
 
   // Only this node's engine says where the data is. The catalog may have the path of a former home.
   const found = await requireEngine(context).volumes.inspect(volume.name)
   const fault = findDataFault(volume, (await readFolder(paths, found?.options['device'])).record)
-  if (fault !== null) throw backupFault(fault.text, fault.hint)
+  if (fault !== null) throw backupFault(fault.text, fault.remedy)
   const data = (found && boundFolderOf(found)) ?? paths.data
   return { item, volume, directory: paths.directory, data }
 }
@@ -163,7 +163,7 @@ async function requireTaskView(
   context: BackupContext,
 ): Promise<void> {
   const problem = await requireEngine(context).volumes.findHiddenFiles(volume.name, folder)
-  if (problem !== null) throw backupFault(problem.what, problem.hint)
+  if (problem !== null) throw backupFault(problem.text, problem.remedy)
 }
 
 async function hasFiles(folder: string, { signal }: BackupContext): Promise<boolean> {

@@ -1,9 +1,11 @@
 // The first step of a backup: stores one snapshot for each repository of a run.
-import { describeFault } from '#mesh/base/mesh-error.ts'
 import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
 import type { RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
+import { toRunError } from '#model/backup/repository.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
-import { describeFullTarget, isTargetFull } from '../full-target.ts'
+import { isTargetFull } from '../full-target.ts'
 import { outageAsInterruption } from '../restic-errors.ts'
 import type { Restic, ResticSummary } from '../restic.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
@@ -67,12 +69,13 @@ export async function takeBackups(
 }
 
 function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
-  const text = describeFault(error)
+  const failure = toNodeError(error)
   if (isTargetFull(error)) {
-    return { Result: 'failed', Error: describeFullTarget(Target, text), Upload: 'full' }
+    const Error = `target ${Target} is full: ${failure.text}`
+    return { Result: 'failed', Error, Remedy: dataRemedies.enlargeTarget, Upload: 'full' }
   }
   const cause = isInterruption(error) && ({ IsInterrupted: true } as const)
-  return { Result: 'failed', Error: text, Upload: 'failed', ...cause }
+  return { Result: 'failed', ...toRunError(failure), Upload: 'failed', ...cause }
 }
 
 /**

@@ -2,8 +2,9 @@ import { pipeline } from 'node:stream'
 import type Docker from 'dockerode'
 import split from 'split2'
 import type { Clock } from '#mesh/base/clock.ts'
-import { asData, describeFault, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
-import { hostRemedies } from '#model/remedies.ts'
+import { asData, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
+import { advise, hostRemedies } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
 
@@ -123,7 +124,11 @@ export function toEngineFault(error: unknown): Error {
   if (!(error instanceof Error)) return engineFault('engine/refused', String(error))
   const { statusCode, json } = error as Error & { statusCode?: number; json?: unknown }
   if (statusCode === undefined) {
-    return engineFault('engine/unreachable', describeFault(error), error)
+    const { text: reason, remedy } = toNodeError(error)
+    return new MeshError(
+      { code: 'engine/unreachable', reason, ...advise(remedy) },
+      { cause: error },
+    )
   }
   const reason = asData(messageIn(json) ?? error.message.replace(modemPrefix, '').trim())
   if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
@@ -131,12 +136,15 @@ export function toEngineFault(error: unknown): Error {
 }
 
 /** Adds the cause and a hint if iptables chains are missing. The engine creates them only when it starts. */
-function explainRefusal(reason: string): Pick<Fault, 'reason' | 'hint'> {
+function explainRefusal(reason: string): Pick<Fault, 'reason' | 'hint' | 'remedy'> {
   if (!/iptables.*DOCKER.*(?:No chain\/target\/match|does not exist)/s.test(reason)) {
     return { reason }
   }
   const cause = "the engine's iptables chains are missing, as after nft flush ruleset"
-  return { reason: `${cause}: ${reason.replaceAll(/\s+/g, ' ')}`, hint: hostRemedies.restartEngine }
+  return {
+    reason: `${cause}: ${reason.replaceAll(/\s+/g, ' ')}`,
+    ...advise(hostRemedies.restartEngine),
+  }
 }
 
 /** Returns the HTTP status behind a fault of `DockerCalls`, if the engine responded. */

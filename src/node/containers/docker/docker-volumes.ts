@@ -1,9 +1,9 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type Docker from 'dockerode'
-import type { Problem } from '#mesh/base/mesh-error.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { dataRemedies } from '#model/remedies.ts'
+import type { NodeError } from '#model/node-errors.ts'
 import type {
   EngineVolume,
   EngineVolumes,
@@ -89,7 +89,7 @@ export class DockerVolumes implements EngineVolumes {
     }))
   }
 
-  async findHiddenFiles(name: string, folder: string): Promise<Problem | null> {
+  async findHiddenFiles(name: string, folder: string): Promise<NodeError | null> {
     for (const user of await this.usersOf([name])) {
       if (!user.isOwnTask) continue
       const info = await this.#calls.inspectContainer(user.id)
@@ -111,13 +111,13 @@ export class DockerVolumes implements EngineVolumes {
 
         if (ofImage.includes(hidden.inTask)) {
           return {
-            what: `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
-            hint: dataRemedies.keepImageVolume,
+            text: `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
+            remedy: dataRemedies.keepImageVolume,
           }
         }
         return {
-          what: `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
-          hint: dataRemedies.revealFiles,
+          text: `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
+          remedy: dataRemedies.revealFiles,
         }
       }
     }

@@ -1,7 +1,6 @@
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep } from '#mesh/base/clock.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { OverlaysResult, TaskOverlays } from '../../agent/task-overlays.ts'
 import { dnsPort, gatewaysOf, hostOf } from '#model/network.ts'
 import { isPresent, presenceOf, type ClusterView, type NetworkStatus } from '#model/observed.ts'
@@ -93,7 +92,12 @@ export class TaskNetworks implements TaskOverlays {
       if ('overlays' in result) return result
       if (result.isEngineDown === true) waitedMs = 0
       if (!result.isTransient || signal.aborted || waitedMs >= prepareTimeoutMs) {
-        return { kind: 'failed', reason: `cannot attach to its networks: ${result.reason}` }
+        const { reason, hint } = result
+        return {
+          kind: 'failed',
+          reason: `cannot attach to its networks: ${reason}`,
+          ...(hint && { hint }),
+        }
       }
       const delayMs = backoffMs(attempt, initialRetryMs, maxRetryMs)
       await sleep(clock, delayMs, signal)
@@ -187,11 +191,8 @@ export class TaskNetworks implements TaskOverlays {
     for (const { network } of found) {
       const server = `${network.gateway}:${dnsPort}`
       if (await this.#deps.probe(server)) continue
-      const reason = withRemedy(
-        `the DNS server does not listen on ${server}`,
-        "read the node's log",
-      )
-      return { reason, isTransient: true }
+      const reason = `the DNS server does not listen on ${server}`
+      return { reason, hint: "read the node's log", isTransient: true }
     }
 
     const overlays = found.map(

@@ -22,7 +22,7 @@ const web: IngressPort = {
 const conflicting: IngressPort = {
   ...web,
   addresses: [{ host: '10.0.0.2', state: 'taken' }],
-  errors: ['another program listens at 10.0.0.2'],
+  errors: [{ text: 'another program listens at 10.0.0.2' }],
 }
 
 /**

@@ -4,6 +4,7 @@ import type { ContainerEngine, CreateObserver } from '#node/containers/container
 import { engineFault } from '#node/containers/engine-fault.ts'
 import { copyFault } from '#node/copy/programs.ts'
 import type { TaskRecord } from '#model/observed.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { FakeEngine } from '#test/support/fakes/fake-engine.ts'
 import { AgentFixture, startAgent } from './agent-fixture.ts'
 
@@ -545,10 +546,10 @@ test('reports pull progress once a second, and cancels the pull on shutdown', as
 
 test('the error of a task has the reason of any fault, the node, and then the hint', async () => {
   const engine = new FakeEngine()
-  engine.create = () => Promise.reject(copyFault('no space', 'free some'))
+  engine.create = () => Promise.reject(copyFault('no space', dataRemedies.freeSpace))
   const fixture = await startAgent(engine)
   await fixture.assign('t1')
-  assert.equal(fixture.task('t1')?.err, 'no space (on node host) (try: free some)')
+  assert.equal(fixture.task('t1')?.err, 'no space (on node host) (try: free some space)')
 })
 
 test('retries a pull from an unreachable registry, and reports the wait', async () => {

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
 import { test } from 'node:test'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { hostRemedies } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { toEngineFault } from '#node/containers/docker/calls.ts'
 import { isDnsPortTaken } from '#node/network/host-support.ts'
 import { HostFaults } from '#node/network/host-faults.ts'
@@ -17,7 +18,10 @@ test('a fault of the kernel is reported once it has lasted, and until a pass suc
   faults.recordKernel('nft: second', 12_000)
   assert.deepEqual(faults.status([]), {})
   faults.recordKernel('nft: third', 16_000)
-  assert.match(faults.status([]).networkError ?? '', /nft: first \(try: /)
+  assert.deepEqual(faults.status([]), {
+    networkError: 'cannot set up rules and devices: nft: first',
+    networkRemedy: hostRemedies.checkKernel,
+  })
   faults.recordKernel(null, 20_000)
   assert.deepEqual(faults.status([]), {})
 })
@@ -25,14 +29,15 @@ test('a fault of the kernel is reported once it has lasted, and until a pass suc
 test('missing iptables chains are reported with a remedy until a bridge is created', () => {
   const faults = new HostFaults()
   const other = network({ id: 'other' })
-  faults.recordBridge(other, 'Pool overlaps with other one')
+  faults.recordBridge(other, { text: 'Pool overlaps with other one' })
   assert.deepEqual(faults.status([]), {})
 
   const message = 'iptables -t nat -I DOCKER -j RETURN: No chain/target/match by that name.\n'
   const error = toEngineFault(Object.assign(new Error(message), { statusCode: 500 }))
-  faults.recordBridge(network(), describeFault(error))
-  faults.recordBridge(other, 'Pool overlaps with other one')
-  assert.match(faults.status([]).networkError ?? '', /chains are missing.*restart the engine/)
+  faults.recordBridge(network(), toNodeError(error))
+  faults.recordBridge(other, { text: 'Pool overlaps with other one' })
+  assert.match(faults.status([]).networkError ?? '', /chains are missing/)
+  assert.deepEqual(faults.status([]).networkRemedy, hostRemedies.restartEngine)
   assert.deepEqual(faults.status(['old']).usableNetworks, ['old'])
   faults.recordBridge(other, null)
   assert.deepEqual(faults.status(['old']), {})

@@ -7,6 +7,7 @@ import { buffer, text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { nodeId } from '#mesh/base/ids.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { copyFault } from '#node/copy/programs.ts'
 import { StreamInterruptedError } from '#node/streams/framed-socket.ts'
 import { StreamRefusedError, type NodeStreams } from '#node/streams/node-streams.ts'
@@ -45,8 +46,11 @@ test('a handler refuses with its reason, and a removed node reaches no handler',
   server.serve('transfer', () => Promise.reject(new Error('not yours')))
   const open = (service: string) => client.open(two, service, {}, signal)
   await assert.rejects(open('transfer'), new StreamRefusedError('not yours'))
-  server.serve('image-copy', () => Promise.reject(copyFault('in use', 'stop it')))
-  await assert.rejects(open('image-copy'), new StreamRefusedError('in use (try: stop it)'))
+  server.serve('image-copy', () => Promise.reject(copyFault('in use', dataRemedies.stopContainer)))
+  await assert.rejects(
+    open('image-copy'),
+    new StreamRefusedError('in use', 'other', dataRemedies.stopContainer),
+  )
   await assert.rejects(open('other'), { message: /does not serve/, code: 'temporary' })
   network.members.delete(one)
   await assert.rejects(open('transfer'), /not a member/)

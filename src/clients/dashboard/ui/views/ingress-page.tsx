@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import type { ApiIngress, ApiIngressPort } from '#model/responses/extensions.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
-import { showPortWarning } from '#model/node-errors.ts'
+import { showPortWarnings } from '#model/node-errors.ts'
 import { healthOfCertificate, type HealthLabel } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
@@ -125,7 +125,7 @@ function Ports(props: { reports: readonly ApiIngress[]; hasEdgeNodes: boolean })
 
 function portState(port: ApiIngressPort | undefined): HealthLabel & { note: string } {
   if (port === undefined) return { tone: 'idle', text: 'unknown', note: '' }
-  const note = port.Warnings.map(showPortWarning).join('; ')
+  const note = showPortWarnings(port)
   if (!port.Bound) return { tone: 'bad', text: 'closed', note }
   return { tone: note === '' ? 'good' : 'warn', text: 'listening', note }
 }

@@ -1,8 +1,8 @@
 // The notices with which the page of a broken service opens.
 import type { JSX } from 'preact'
 import type { TaskSummary } from '#model/cluster/watch.ts'
-import { readHostError, showHostError } from '#model/node-errors.ts'
 import type { ReplicaOutlier } from '#model/stats/stats-api.ts'
+import { showNodeError } from '#model/node-errors.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
 import { failingSlots, groupByCause } from '../logic/task-failures.ts'
@@ -78,12 +78,10 @@ export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | n
 export function PortProblems({ service }: Pick<ServiceTasksProps, 'service'>): JSX.Element | null {
   const { data = [] } = usePolled(10_000, 'GET /mesh/ingress')
   const problems = data.flatMap(({ NodeName, Ports }) =>
-    Ports.filter(({ ServiceID }) => ServiceID === service.ID).flatMap((port) =>
-      port.Warnings.filter((text) => readHostError(text).hint !== '').map((text) => ({
-        NodeName,
-        text: `${port.Port}/${port.Protocol}: ${showHostError(text)}`,
-      })),
-    ),
+    Ports.filter((port) => port.ServiceID === service.ID && port.Remedy).map((port) => ({
+      NodeName,
+      text: `${port.Port}/${port.Protocol}: ${showNodeError(port.Warnings[0] ?? '', port.Remedy)}`,
+    })),
   )
   if (problems.length === 0) return null
   return (

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import { PassThrough, Readable } from 'node:stream'
 import { test } from 'node:test'
-import { describeFault, splitRemedy } from '#mesh/base/mesh-error.ts'
+import { causeOf } from '#mesh/base/mesh-error.ts'
+import { hostRemedies } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { DockerCalls, readJsonLines, toEngineFault } from '#node/containers/docker/calls.ts'
-import { failed, rejected } from '#node/task/task-result.ts'
+import { failed, formatTaskError, rejected } from '#node/task/task-result.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
@@ -39,11 +41,12 @@ test('closes the response when the reader leaves early', async () => {
 
 test('the hint for missing iptables chains is the whole remedy, also in the status of a task', () => {
   const message = `driver failed on endpoint ${'x'.repeat(500)}: (iptables -t nat -A DOCKER: No chain/target/match by that name.\n (exit status 1))`
-  const text = describeFault(toEngineFault(Object.assign(new Error(message), { statusCode: 500 })))
-  for (const shown of [text, failed(text).err, rejected(text).err]) {
-    const [problem, remedy] = splitRemedy(shown)
-    assert.match(problem, /^the engine's iptables chains are missing.*: driver failed/)
-    assert.equal(remedy, 'restart the engine')
+  const fault = toEngineFault(Object.assign(new Error(message), { statusCode: 500 }))
+  assert.deepEqual(toNodeError(fault).remedy, hostRemedies.restartEngine)
+  const text = formatTaskError(causeOf(fault))
+  for (const { err } of [failed(text), rejected(text)]) {
+    assert.match(err, /^the engine's iptables chains are missing.*: driver failed/)
+    assert.match(err, /x \(try: restart the engine\)$/)
   }
 })
 
