@@ -7,7 +7,6 @@ import { diagnoseSwarmConflict } from './config/choose-runtime.ts'
 import { createDaemonProgram } from './config/command-line.ts'
 import { addConfigFile, readConfigFile } from './config/config-file.ts'
 import { parseConfig, parseDataDir } from './config/config.ts'
-import { requireSupportedDataDir } from './config/data-dir-version.ts'
 import { loadSettings } from './config/saved-settings.ts'
 import type { DevFlags } from './dev/dev-node.ts'
 import { exportSnapshot } from './export-snapshot.ts'
@@ -47,7 +46,6 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
   const prefersTextLog = process.stderr.isTTY || isJournalStream()
   const sources = await addConfigFile({ flags, env: process.env, prefersTextLog })
   const dataDir = parseDataDir(sources)
-  await requireSupportedDataDir(dataDir)
 
   const saved = await loadSettings(new FsDisk(dataDir))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
@@ -88,7 +86,6 @@ async function runSnapshot(
 ): Promise<void> {
   const given = { flags, env: process.env, prefersTextLog: false }
   const dataDir = parseDataDir({ ...given, file: await readConfigFile(given) })
-  await requireSupportedDataDir(dataDir)
   process.stdout.write(await exportSnapshot(dataDir, file, unlockKeyFile))
 }
 
@@ -97,5 +94,5 @@ function reportError(error: unknown): number {
   // Commander has printed its own message. It also throws after --help, with exit code 0.
   if (error instanceof CommanderError) return error.exitCode === 0 ? 0 : 2
   process.stderr.write(`${explainFault(error)}\n`)
-  return isFault(error, 'config/invalid') || isFault(error, 'daemon/data-dir-too-old') ? 2 : 1
+  return isFault(error, 'config/invalid') ? 2 : 1
 }

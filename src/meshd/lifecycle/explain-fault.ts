@@ -52,18 +52,10 @@ const explanations: { readonly [Code in FaultCode]?: (field: FieldReader) => Exp
     why: `a running process holds the lock in ${field('dataDir')}`,
     hint: 'stop it (its pid is in meshd.pid there), or use a different --data-dir',
   }),
-  'daemon/data-dir-too-old': (field) => ({
-    what: `cannot use the data directory ${field('dataDir')}`,
-    why: `meshd ${field('written')} wrote it, and data is readable only from ${field('oldest')} on; nothing was changed`,
-    hint: `run meshd ${field('written')} on it, or use an empty directory`,
-  }),
   'daemon/version-skew': (field) => ({
     what: `meshd ${field('version')} cannot use this data directory`,
-    why: `meshd ${field('written')} wrote it, and that is more than one minor release away`,
-    hint:
-      field('direction') === 'upgrade'
-        ? 'install the minor releases in between, one after the other, on all nodes'
-        : `install meshd ${field('written')} again, or empty the directory and join the cluster again`,
+    why: `meshd ${field('written')} wrote it, and that is more than one minor release newer`,
+    hint: `install meshd ${field('written')} again, or empty the directory and join the cluster again`,
   }),
   'daemon/data-dir-unusable': (field) => ({
     what: `cannot use the data directory ${field('dataDir')}`,

@@ -41,7 +41,6 @@ declare module '#mesh/base/mesh-error.ts' {
     readonly config: 'invalid'
     readonly daemon:
       | 'data-dir-in-use'
-      | 'data-dir-too-old'
       | 'data-dir-unusable'
       | 'engine-in-swarm'
       | 'engine-missing'

@@ -3,14 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import {
-  mkdtempDisposableSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,7 +16,7 @@ import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { buildDaemonAs, versionAfter } from '#test/support/package/next-release.ts'
-import { currentDaemon, replaceDaemon } from '#test/support/package/replace-daemon.ts'
+import { replaceDaemon } from '#test/support/package/replace-daemon.ts'
 
 const ports = { tcp: 8080, http: 8081, echo: 8082 } as const
 /** By then, the other nodes have dropped the records of a restarted daemon's predecessor. */
@@ -54,18 +47,6 @@ async function assertEchoes(socket: Socket): Promise<void> {
   const [reply] = await once(socket, 'data', { signal: AbortSignal.timeout(10_000) })
   assert.equal(String(reply), 'ping\n')
 }
-
-test('the daemon refuses a data directory that is too old, and leaves it as it is', async () => {
-  using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-old-'))
-  writeFileSync(join(dir.path, 'version'), '1.0.0\n')
-  writeFileSync(join(dir.path, 'settings.json'), 'another format')
-
-  const { code, stderr } = await runProgram(currentDaemon, ['up', '--data-dir', dir.path])
-  assert.match(stderr, /meshd 1.0.0 wrote it, and data is readable only from 1.1 on/)
-  assert.equal(code, 2)
-  assert.deepEqual(readdirSync(dir.path).toSorted(), ['settings.json', 'version'])
-  assert.equal(readFileSync(join(dir.path, 'version'), 'utf8'), '1.0.0\n')
-})
 
 describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
   const dir = mkdtempSync(join(tmpdir(), 'releases-'))

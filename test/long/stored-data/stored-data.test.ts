@@ -1,4 +1,4 @@
-// This version reads what each release since 1.1 has stored, as docs/stability.md promises.
+// This version reads what each release since 1.1 has stored, with no release in between.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'

@@ -6,13 +6,11 @@ import { MemoryDisk } from '#test/support/fakes/memory-disk.ts'
 
 const refusedWith = (text: RegExp) => (error: Error) => text.test(explainFault(error))
 
-test('a member moves by one minor release, and back no further than one from its newest', async () => {
+test('a member may skip releases, and goes back no further than one from its newest', async () => {
   const disk = new MemoryDisk()
   await disk.replace('identity.json', new Uint8Array(1))
   const start = (version: string) => checkDataDirVersion(disk, version)
-  await start('1.3.0')
-  await assert.rejects(start('1.5.0'), refusedWith(/meshd 1.3.0 wrote it.*releases in between/s))
-  for (const version of ['1.4.0', '1.5.0', '1.6.1', '1.5.2']) await start(version)
+  for (const version of ['1.1.0', '1.3.0', '1.6.1', '1.5.2']) await start(version)
   await assert.rejects(start('1.4.0'), refusedWith(/install meshd 1.6.1 again/))
 })
 
