@@ -94,14 +94,6 @@ export interface JoiningNode extends MemberAddress {
   readonly description: JsonObject
 }
 
-/** What the keys of a join need from the software on the nodes. */
-export interface JoinKeys {
-  /** The type of the joining node's TLS key. */
-  readonly keyType: string
-  /** Whether a key of the cluster's CA is too large for a node of meshd 1.1. */
-  readonly hasLargeCaKey: boolean
-}
-
 /** The identity and addresses of a member, as recorded in the catalog. */
 export interface MemberAddress {
   readonly node: NodeId
@@ -162,12 +154,7 @@ export interface MeshPolicy {
   /** Returns the first transaction of a new cluster. */
   bootstrap(secrets: ClusterSecrets, node: JoiningNode, atMs: number): readonly Change[]
   /** Returns why a node with this description may not join, or null. */
-  explainRefusal?(
-    catalog: CatalogReader,
-    role: NodeRole,
-    description: JsonObject,
-    keys: JoinKeys,
-  ): string | null
+  explainRefusal?(catalog: CatalogReader, role: NodeRole, description: JsonObject): string | null
   /** Returns the changes that add a node. `catalog` may hold settings that were prepared for it. */
   admit(node: JoiningNode, atMs: number, catalog?: CatalogReader): readonly Change[]
   /** Returns the changes that make `survivor` the only manager, under a new Raft id. */

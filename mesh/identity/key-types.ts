@@ -24,8 +24,6 @@ export const newKeyTypes = {
   /** A user, the users' CA, and the server certificate of the users' API. */
   user: 'P-384',
   acmeAccount: 'P-384',
-  /** The ACME account while a manager runs meshd 1.1, which signs with no other type. */
-  acmeAccountOf11: 'P-256',
 } as const satisfies Record<string, GeneratedKeyType>
 
 /** The types that a key from outside may have, by its purpose. */
@@ -98,16 +96,6 @@ export const nodeKeyTypeUnder = (rootsPem: readonly string[]): NodeKeyType =>
   rootsPem.every((pem) => certifiedKeyType(pem) === newKeyTypes.clusterCa)
     ? newKeyTypes.node
     : newKeyTypes.nodeUnderOtherRoot
-
-/** Largest key of a CA with which a node of meshd 1.1 works, as DER. Its record has no room for more. */
-const maxCaKeyBytesOfRelease11 = 768
-
-/** Whether the key of one of these CAs is too large for a node of meshd 1.1, as every ML-DSA key is. */
-export const hasLargeKey = (certificatesPem: readonly string[]): boolean =>
-  certificatesPem.some((pem) => {
-    const spki = new X509Certificate(pem).publicKey.export({ type: 'spki', format: 'der' })
-    return spki.length > maxCaKeyBytesOfRelease11
-  })
 
 /** Generates a key pair. Take the type from `newKeyTypes`. */
 export const generateKeys = (

@@ -346,7 +346,7 @@ export interface ProbeRequest {
   readonly Routes?: readonly ProbeRoute[]
   /**
    * A baseline for each 404, 5xx or missing response of the task. The task waits for a missing baseline.
-   * Absent under a leader of 1.1, which asks no old task.
+   * Absent in a task that meshd 1.1 has stored.
    */
   readonly Baselines?: readonly Baseline[]
 }
@@ -624,7 +624,7 @@ export interface NodeDescription {
     readonly Plugins?: readonly { readonly Type: string; readonly Name: string }[]
     readonly Labels?: Readonly<Record<string, string>>
   }
-  /** Only a node of 1.1 reports it. For the others, the API derives it from `TLSDigests`. */
+  /** The API derives it from `TLSDigests`. Only meshd 1.1 has stored it. */
   readonly TLSInfo?: TlsInfo
   /** Extension, which the API omits. */
   readonly TLSDigests?: TlsDigests
@@ -668,7 +668,7 @@ export interface Node {
     readonly RaftId: number
     /** SHA-256 of the TLS public key (SPKI) in hex. Certificate renewals do not change it. */
     readonly KeyDigest: string
-    /** The type of that key. Absent if the node joined through a manager of 1.1: see `keyTypeOfNode`. */
+    /** The type of that key. Absent in a node that meshd 1.1 has stored: see `keyTypeOfNode`. */
     readonly KeyType?: string
     readonly GossipAddress: string
     readonly ControlAddress: string

@@ -13,7 +13,6 @@ import {
   type HostModePort,
   type NodeDescription,
   type TlsDigests,
-  type TlsInfo,
 } from '#model/docker.ts'
 import {
   maxAccessItems,
@@ -243,13 +242,6 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   surveys: z.array(text).max(maxNames).exactOptional(),
 })
 
-// The size of a record bounds these texts. A limit of their own would fit only some types of keys.
-const tlsInfo: z.ZodType<TlsInfo> = z.object({
-  TrustRoot: z.string(),
-  CertIssuerSubject: z.string(),
-  CertIssuerPublicKey: z.string(),
-})
-
 const tlsDigests: z.ZodType<TlsDigests> = z.object({
   TrustRoots: z.array(idText).max(maxTrustRoots),
   CertIssuer: text,
@@ -276,7 +268,6 @@ const nodeDescription: z.ZodType<NodeDescription> = z.object({
       .max(maxPlugins)
       .exactOptional(),
   }),
-  TLSInfo: tlsInfo.exactOptional(),
   TLSDigests: tlsDigests.exactOptional(),
   Runtime: z.enum(['docker', 'process']),
   ApiAddress: hostPort.exactOptional(),

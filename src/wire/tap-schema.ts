@@ -39,7 +39,7 @@ const line = z.object({
   method: text,
   host: text,
   path: text,
-  /** Empty if the request has none. Absent if it was not recorded, as by version 1.1. */
+  /** Empty if the request has none. Absent if it was not recorded. */
   userAgent: text.exactOptional(),
   status: z.int().min(0).max(999),
   route: text,

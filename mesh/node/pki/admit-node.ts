@@ -7,7 +7,7 @@ import type { ApplyResult, CatalogReader, Change } from '../../catalog/types.ts'
 import { verifyCertificateRequest, type VerifiedKeys } from '../../identity/certificate-request.ts'
 import { signNodeCertificate, type CaClientIdentity } from '../../identity/external-ca.ts'
 import { isSameSecret } from '../../identity/join-token.ts'
-import { hasLargeKey, newKeyTypes, nodeKeyTypeUnder } from '../../identity/key-types.ts'
+import { newKeyTypes, nodeKeyTypeUnder } from '../../identity/key-types.ts'
 import { keyDigest } from '../../identity/pem.ts'
 import { toMemberMeta } from '../../membership/types.ts'
 import { probePort, type PortAddress } from '../../transport/control/reachability.ts'
@@ -106,9 +106,7 @@ async function admit(
   if ('refused' in keys) return refuse(keys.refused)
   const keyRefusal = checkKeys(keys, ca, deps)
   if (keyRefusal !== null) return keyRefusal
-  const hasLargeCaKey = hasLargeKey([...ca.trustedPem, ca.signerPem])
-  const joinKeys = { keyType: keys.keyType, hasLargeCaKey }
-  const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description, joinKeys)
+  const refusal = deps.policy.explainRefusal?.(deps.catalog(), role, request.description)
   if (refusal) return refuse(refusal)
 
   const loopback = checkLoopback(request, deps)

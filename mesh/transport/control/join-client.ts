@@ -216,22 +216,11 @@ function checkReply(
   }
 }
 
-/** How a manager of meshd 1.1 refuses the key of a newer node. Its reply has no field for that. */
-const keyRefusalOfRelease11 = 'the TLS key is not P-256'
-
 /** Converts a manager's refusal to the fault of the join. */
 export function toJoinError(refusal: JoinRefused): MeshError {
   const { reason, isWrongToken, isClockSkew, isTemporary, dataPathPort } = refusal
   if (dataPathPort !== undefined) {
     return new MeshError({ code: 'join/data-path-port', port: dataPathPort })
-  }
-  if (reason === keyRefusalOfRelease11) {
-    return new MeshError({
-      code: 'join/refused',
-      reason:
-        "the manager runs meshd 1.1, which does not accept this node's type of key; upgrade every manager first",
-      hint: 'join again after that upgrade',
-    })
   }
   if (isClockSkew === true) return clocksDiffer(reason)
   if (isWrongToken === true) return new MeshError({ code: 'join/refused', reason, isWrongToken })

@@ -12,7 +12,6 @@ import {
 } from '#model/edge/acme-settings.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { badRequest } from '../server/api-error.ts'
-import { requireVersion } from '../server/version-guards.ts'
 
 const maxCaLength = 64 * 1024
 const maxDelayMs = 3600 * 1000
@@ -63,7 +62,7 @@ export const acmeChangeSchema = z.strictObject({
  * Applies a change, which turns ACME on unless it only removes settings. `Dns` is replaced as a whole.
  *
  * @returns Undefined if ACME is off.
- * @throws ApiError 400 if the result cannot work, or 409 if a manager is too old for it.
+ * @throws ApiError 400 if the result cannot work.
  */
 export function applyAcmeChange(
   current: AcmeSettings | undefined,
@@ -75,9 +74,6 @@ export function applyAcmeChange(
   const onlyRemoves = Removed.length > 0 && Object.keys(changed).length === 0
   const isEnabled = Enabled ?? (current !== undefined || !onlyRemoves)
   if (!isEnabled) return undefined
-  if (changed.Profile !== undefined) {
-    requireVersion(catalog, 'an ACME profile', { version: '1.2', role: 'manager' })
-  }
 
   const kept = Object.entries(current ?? {}).filter(
     ([name]) => !Removed.some((one) => one === name),

@@ -30,7 +30,6 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { badRequest, conflict, missing, notFound, ApiError } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
-import { requireVersion } from '../server/version-guards.ts'
 
 const maxCertificates = 10_000
 const maxPemLength = 64 * 1024
@@ -175,7 +174,6 @@ export const rotateAccount: ApiHandler<'POST /mesh/certificates/rotate-account'>
     if (accountKeyOf(catalog) === undefined) {
       throw conflict('the cluster has no ACME account', 'the edge has never been enabled')
     }
-    requireVersion(catalog, 'a new ACME account', { version: '1.2', role: 'manager' })
     await context.write([replaceAccount(catalog, keyGenerator)])
   })
   request.res.writeHead(204).end()

@@ -12,7 +12,7 @@ import {
   type ExternalRoot,
   type ExternalRootError,
 } from '#mesh/identity/external-root.ts'
-import { hasLargeKey, newKeyTypes, nodeKeyTypeUnder } from '#mesh/identity/key-types.ts'
+import { newKeyTypes, nodeKeyTypeUnder } from '#mesh/identity/key-types.ts'
 import { readChain } from '#mesh/identity/pem.ts'
 import { toJson } from '#model/catalog-object.ts'
 import {
@@ -24,14 +24,13 @@ import {
   type NextRoot,
 } from '#model/cluster/ca-rotation.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import { keyTypesRelease, nodesWithKeyType } from '#model/cluster/node-versions.ts'
+import { nodesWithKeyType } from '#model/cluster/node-versions.ts'
 import type { Cluster } from '#model/docker.ts'
 import { listOf } from '#model/formats/words.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import type { SubmittedSwarmSpec } from './swarm-spec.ts'
 
 type SubmittedCaConfig = NonNullable<SubmittedSwarmSpec['CAConfig']>
@@ -135,10 +134,6 @@ async function rotate(
   const nowMs = deps.clock.nowMs()
   const next = prepareNextRoot(supplied, view.catalog, { id: generateId(deps.random), nowMs })
   if ('refused' in next) throw badRequest(`invalid CA: ${next.refused}`)
-  if (hasLargeKey([next.rootPem, next.signerPem])) {
-    const feature = `a CA with a key as large as ${supplied ? 'this one' : newKeyTypes.clusterCa}`
-    requireVersion(view.catalog, feature, { version: keyTypesRelease })
-  }
 
   const ExternalCAs = toSettings(config, supplied ? next.rootPem : cluster.CaCertificatePem)
   const ForceRotate = config.ForceRotate ?? caConfigOf(cluster.Spec).ForceRotate ?? 0

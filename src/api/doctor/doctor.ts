@@ -135,8 +135,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   ),
   imageVolumes: z
     .array(z.object({ task: word('TASK'), path: record, hasFiles: z.boolean() }))
-    .max(maxObservedImageVolumes)
-    .optional(),
+    .max(maxObservedImageVolumes),
   standalone: z.object({ error, detached: z.array(containerName).max(32) }).optional(),
   swarmServices: z
     .array(

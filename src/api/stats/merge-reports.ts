@@ -102,7 +102,7 @@ export function mergeStats(
   return {
     Services,
     Tasks: services.flatMap(({ tasks }) => tasks),
-    Others: [...reports].flatMap(([NodeID, { OtherUsage = [] }]) =>
+    Others: [...reports].flatMap(([NodeID, { OtherUsage }]) =>
       OtherUsage.map((other) => ({ ...other, NodeID })),
     ),
     Nodes: nodesOf(view.catalog).map(({ id, name }): NodeStats => {

@@ -32,11 +32,10 @@ export const statsReportSchema = z.object({
   Ports: summaries,
   Outcomes: byId(outcomes),
   TaskUsage: byId(usage),
-  /** `NodeUsage.others`. Absent from a node of 1.1. */
+  /** `NodeUsage.others`. */
   OtherUsage: z
     .array(z.object({ Kind: userKindSchema, Name: userNameSchema, Usage: usage }))
-    .readonly()
-    .optional(),
+    .readonly(),
   /** `TaskStats.OverlayConnections`, by task id. */
   OverlayConnections: byId(amount),
   Machine: z

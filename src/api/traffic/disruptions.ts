@@ -1,12 +1,11 @@
 // Handlers for `/mesh/disruptions`: what stopping tasks have cost the clients of each service. Neither
 // needs a leader.
 import * as z from 'zod'
-import { nodesOf } from '#model/node.ts'
-import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import { type ClusterView } from '#model/observed.ts'
 import { tasksOfService } from '#model/task.ts'
 import { DisruptionTable, type Disruption } from '#model/traffic/disruption.ts'
 import { disruptionsSchema } from '#wire/ingress-counts.ts'
-import type { ApiContext, ApiHandler } from '../server/api-context.ts'
+import type { ApiHandler } from '../server/api-context.ts'
 import { decode } from '../server/decode.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import { isNodeUp } from '../server/render.ts'
@@ -22,12 +21,18 @@ const periodMsOf = (query: URLSearchParams): number =>
 /** `GET /mesh/disruptions`: the sums of the last `period-ms`, for the services that have any. */
 export const listDisruptions: ApiHandler<'GET /mesh/disruptions'> = async (context, request) => {
   context.requireManager()
-  const reports = await collect(context, periodMsOf(request.query))
+  const periodMs = periodMsOf(request.query)
+  const { reports } = await context.fanOut.collect<readonly Disruption[]>({
+    path: `/mesh/disruptions/self?period-ms=${periodMs}`,
+    schema: disruptionsSchema,
+    timeoutMs,
+    local: () => context.deps.recentDisruptions(periodMs),
+  })
 
   const view = context.localView()
   const isVisible = visibleTo(view.catalog, request.caller)
   const table = new DisruptionTable()
-  for (const row of reports.flat()) {
+  for (const row of [...reports.values()].flat()) {
     const id = row.ServiceID
     if (view.catalog.get('service', id) && isVisible({ kind: 'service', id })) table.add(row)
   }
@@ -42,23 +47,6 @@ export const listDisruptions: ApiHandler<'GET /mesh/disruptions'> = async (conte
 /** `GET /mesh/disruptions/self`: this node's sums. Managers call it. */
 export const reportDisruptions: ApiHandler<'GET /mesh/disruptions/self'> = ({ deps }, request) => {
   sendJson(request, 200, deps.recentDisruptions(periodMsOf(request.query)))
-}
-
-/**
- * Asks the live nodes. `FanOut.collect` would take the refusal of a node of 1.1 for a failure, and
- * leave that node out of other queries.
- */
-function collect(context: ApiContext, periodMs: number): Promise<(readonly Disruption[])[]> {
-  const { deps, fanOut } = context
-  const { catalog, observed } = context.localView()
-  const path = `/mesh/disruptions/self?period-ms=${periodMs}` as const
-  const reports = nodesOf(catalog).map(async ({ id }) => {
-    if (id === deps.node.self) return deps.recentDisruptions(periodMs)
-    if (!isPresent(presenceOf(observed, id))) return []
-    const outcome = await fanOut.queryRemote(id, { path, schema: disruptionsSchema, timeoutMs })
-    return 'value' in outcome ? outcome.value : []
-  })
-  return Promise.all(reports)
 }
 
 const hasStoppingTask = (view: ClusterView, serviceId: string): boolean =>

@@ -121,8 +121,7 @@ export const generateSiteKey = (): string => generateKeyPem(newKeyTypes.site)
 
 /** Generates the account's key, ticket keys and the self-signed certificate. */
 export const keyGenerator: KeyGenerator = {
-  accountKey: (hasOldManager) =>
-    generateKeyPem(hasOldManager ? newKeyTypes.acmeAccountOf11 : newKeyTypes.acmeAccount),
+  accountKey: () => generateKeyPem(newKeyTypes.acmeAccount),
   ticketKey: () => randomBytes(ticketKeyBytes).toString('base64'),
   defaultCertificate(nowMs) {
     const keyPem = generateSiteKey()

@@ -101,7 +101,7 @@ function imageVolumesOf(examination: Examination) {
   const nodes = new Map(observedNodes(examination).map((node) => [node.id, node]))
   return declared.map(({ name, labels, task, path }) => {
     const node = nodes.get(task.node ?? '')
-    const seen = node?.observation.imageVolumes?.find(
+    const seen = node?.observation.imageVolumes.find(
       (it) => it.task === task.id && it.path === path,
     )
     return { name, labels, path, node: node?.name ?? '', hasFiles: seen?.hasFiles }

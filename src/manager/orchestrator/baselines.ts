@@ -1,7 +1,5 @@
 // Finds out how an old task answers a request that a new task has failed. The two tasks may run on
 // nodes that cannot reach each other, so the leader passes on the request and the answer.
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
-import { meshVersionOf } from '#model/cluster/node-versions.ts'
 import type { Baseline, BaselineRequest, ProbeRequest, ProbeStatus } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
@@ -98,13 +96,12 @@ const withoutBaselines = ({ Baselines: _known, ...request }: ProbeRequest): Prob
 const isAbout = (asked: BaselineRequest, { request, status }: UnjudgedStatus): boolean =>
   asked.NewStatus === status && jsonEqual(asked.Request, withoutBaselines(request))
 
-/** Whether a task serves an earlier version, on a node that answers a `BaselineRequest`. */
+/** Whether a task serves an earlier version, on a node that is up. */
 function canAnswer(changeSet: ChangeSet, service: ServiceView, task: TaskView): boolean {
   const node = changeSet.nodeOf(task)
   const isOld = task.isRunnable && task.state === 'running' && isTaskDirty(task, service, node)
   if (!isOld || node === undefined) return false
-  const isUp = isPresent(presenceOf(changeSet.observed, node.id))
-  return isUp && !isOlderRelease(meshVersionOf(node.body), '1.2')
+  return isPresent(presenceOf(changeSet.observed, node.id))
 }
 
 /** Returns the port at which an old task serves the route of a request, or null if it has no such open port. */

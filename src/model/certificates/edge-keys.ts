@@ -3,7 +3,6 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { getBody, newObject, putChange } from '../catalog-object.ts'
 import { servesEdge } from '../cluster/edge-nodes.ts'
-import { nodesOlderThan } from '../cluster/node-versions.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
 import { isValidAt, renewalTimeMs, type CertifiedKey } from './certificate.ts'
@@ -32,8 +31,7 @@ export interface EdgeKeys {
 
 /** Sources of new keys. Pure code has no randomness of its own. */
 export interface KeyGenerator {
-  /** @param hasOldManager - A manager runs meshd 1.1, and must be able to use the key when it leads. */
-  accountKey(hasOldManager: boolean): string
+  accountKey(): string
   ticketKey(): string
   defaultCertificate(nowMs: number): CertifiedKey
 }
@@ -58,8 +56,7 @@ export const accountVersionOf = (catalog: CatalogReader): number | undefined =>
 
 /** Builds the change that stores a new account key. To a CA, a new key is a new account. */
 export function replaceAccount(catalog: CatalogReader, generate: KeyGenerator): Change {
-  const hasOldManager = nodesOlderThan(catalog, '1.2', 'manager').length > 0
-  return put(catalog, accountKind, { KeyPem: generate.accountKey(hasOldManager) })
+  return put(catalog, accountKind, { KeyPem: generate.accountKey() })
 }
 
 /**

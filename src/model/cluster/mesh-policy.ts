@@ -17,7 +17,7 @@ import { nodeById, nodeClaims, nodeView, sanitizeDescription, type NodeView } fr
 import { clusterCa, nextRotationStep, trustBundle } from './ca-rotation.ts'
 import { clusterClaims, clusterOf, withUnlockKey } from './cluster.ts'
 import { beginKeyChange, gossipKeys, isKeyExpiring, nextKeyChangeStep } from './keyring.ts'
-import { explainJoinSkew, explainKeySkew } from './node-versions.ts'
+import { explainJoinSkew } from './node-versions.ts'
 import { nodePresetKind, presetLabelsOf } from './node-preset.ts'
 import { grantsOf, scopeOf } from './projection.ts'
 import { withNewSpec } from './spec-version.ts'
@@ -43,8 +43,7 @@ export const meshPolicy: MeshPolicy = {
   nextRotationStep,
   dataPathPort: (catalog) => clusterOf(catalog)?.body.DataPathPort ?? null,
   bootstrap: (ca, firstNode, atMs) => bootstrap({}, ca, firstNode, atMs),
-  explainRefusal: (catalog, role, description, keys) =>
-    explainJoinSkew(catalog, role, description) ?? explainKeySkew(catalog, description, keys),
+  explainRefusal: explainJoinSkew,
   admit: (joiner, _atMs, catalog) => admit(joiner, catalog),
   forceNewCluster,
   gossipKeys,

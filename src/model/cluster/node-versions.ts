@@ -2,8 +2,7 @@
 
 import type { NodeRole } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
-import { isOlderRelease, isTooFarApart, minorRelease, skewRule } from '#mesh/base/version-skew.ts'
-import type { JoinKeys } from '#mesh/catalog/policy.ts'
+import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
@@ -58,9 +57,7 @@ export function explainJoinSkew(
   return tooOld && `${tooOld}; upgrade it, or join it as a worker`
 }
 
-/** The first release that works with a CA's large key, and that certifies other keys than `oldKeyType`. */
-export const keyTypesRelease = '1.2'
-/** The only type of key that meshd generated before `keyTypesRelease`. */
+/** The only type of key that meshd 1.1 generated. Such keys stay in use. */
 export const oldKeyType = 'P-256'
 
 const keyTypeOfNode = ({ Mesh }: Node): string => Mesh.KeyType ?? oldKeyType
@@ -70,18 +67,3 @@ export const nodesWithKeyType = (catalog: CatalogReader, keyType: string): strin
   nodeBodies(catalog)
     .filter((node) => keyTypeOfNode(node) === keyType)
     .map(({ Description }) => Description.Hostname)
-
-/** Returns why a joining node is too old for the CA's key, or a manager for the node's key, or null. */
-export function explainKeySkew(
-  catalog: CatalogReader,
-  { MeshVersion: version }: JsonObject,
-  { keyType, hasLargeCaKey }: JoinKeys,
-): string | null {
-  if (hasLargeCaKey && typeof version === 'string' && isOlderRelease(version, keyTypesRelease)) {
-    return `the node runs meshd ${minorRelease(version)}, which cannot work with the key of this cluster's CA; upgrade the node first`
-  }
-
-  const [manager] = nodesOlderThan(catalog, keyTypesRelease, 'manager')
-  if (keyType === oldKeyType || manager === undefined) return null
-  return `the manager ${manager}, which cannot renew a certificate for this node's ${keyType} key; upgrade every manager first`
-}

@@ -265,8 +265,8 @@ export interface NodeObservation {
   /** What its firewall does with the ports of the ingress. Null after a timeout. */
   readonly filteredPorts: readonly FilteredPort[] | null
   readonly disks: readonly DiskObservation[]
-  /** The volumes of images that the node could read. Absent from a node of 1.1. */
-  readonly imageVolumes?: readonly ImageVolumeObservation[] | undefined
+  /** The volumes of images that the node could read. */
+  readonly imageVolumes: readonly ImageVolumeObservation[]
   readonly standalone?: StandaloneObservation | undefined
   /** Why its last cleanup of unused images failed. */
   readonly cleanupError?: string | undefined

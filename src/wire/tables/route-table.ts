@@ -68,10 +68,7 @@ export interface EdgeUpstreamConfig {
   /** The tasks, and after them the servers outside the cluster. */
   readonly endpoints: readonly Endpoint[]
   readonly readiness?: UpstreamReadiness
-  /**
-   * The replaced tasks that get only the repeats of requests for scripts; see `Task.Linger`. They have a
-   * list of their own, so that an ingress of 1.1 ignores them.
-   */
+  /** The replaced tasks that get only the repeats of requests for scripts; see `Task.Linger`. */
   readonly lingering?: readonly Endpoint[]
   readonly control?: UpstreamControl
 }

@@ -16,8 +16,8 @@ export class ClientSummary {
   add({ Client, Caller, UserAgent, Status }: TappedRequest): void {
     const hasLeft = Status === clientClosedRequest
     this.#networks.add(Caller === '' ? networkOf(Client) : `(service ${Caller})`, hasLeft)
-    // The quotes set the client's text apart from ours. A manager of version 1.1 omits the field.
-    if (typeof UserAgent === 'string') this.#userAgents.add(JSON.stringify(UserAgent), hasLeft)
+    // The quotes set the client's text apart from ours.
+    if (UserAgent !== null) this.#userAgents.add(JSON.stringify(UserAgent), hasLeft)
   }
 
   /** Formats both tables, each after an empty line. A table without rows is left out. */

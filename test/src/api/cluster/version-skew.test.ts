@@ -2,11 +2,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { requireVersion } from '#api/server/version-guards.ts'
 import { isTooFarApart } from '#mesh/base/version-skew.ts'
-import { findCluster } from '#api/cluster/swarm.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
-import { explainJoinSkew, explainKeySkew } from '#model/cluster/node-versions.ts'
-import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { explainJoinSkew } from '#model/cluster/node-versions.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 
 /** Sets the versions of n1 to n3, and makes n3 a worker. */
@@ -92,30 +90,4 @@ test('a feature is refused while a node of the required role lacks its version',
   requireVersion(catalog(), 'a feature', ofManagers)
   setVersions(server, '1.8.0', '1.7.0', '1.8.0')
   assert.throws(() => requireVersion(catalog(), 'a feature', ofManagers), /on every manager/)
-})
-
-test('a node of 1.1 does not join under a large CA key, nor a new key under a manager of 1.1', async () => {
-  await using server = await startApi()
-  const explain = (MeshVersion: string, keyType: string, hasLargeCaKey: boolean) =>
-    explainKeySkew(server.mesh.view().catalog, { MeshVersion }, { keyType, hasLargeCaKey })
-
-  setVersions(server, '1.2.0', '1.1.0', '1.1.0')
-  assert.equal(explain('1.1.0', 'P-256', false), null)
-  assert.match(explain('1.2.0', 'P-384', false) ?? '', /n2 runs 1.1.0.*upgrade every manager first/)
-
-  setVersions(server, '1.2.0', '1.2.0', '1.1.0')
-  assert.equal(explain('1.2.0', 'P-384', false), null)
-  assert.match(explain('1.1.0', 'P-256', true) ?? '', /runs meshd 1.1,.*upgrade the node first/)
-})
-
-test('the CA is rotated to ML-DSA only when no node runs 1.1', async () => {
-  await using server = await startApi()
-  const rotate = () => meshctl(server.socketPath, ['swarm', 'ca', '--rotate', '--detach'])
-  setVersions(server, '1.2.0', '1.2.0', '1.1.0')
-  const before = findCluster(server.mesh.view())
-  assert.match((await rotate()).err, /needs meshd 1.2 on every node.*n3 runs 1.1.0.*upgrade/s)
-  assert.deepEqual(findCluster(server.mesh.view()), before)
-
-  setVersions(server, '1.2.0', '1.2.0', '1.2.0')
-  assert.equal((await rotate()).code, 0)
 })

@@ -224,7 +224,6 @@ test("a service's day of CPU and memory is summed over the nodes, and a node's i
   const { Total, Largest } = (await cluster.get<DailyUsage>('/mesh/stats/nodes/n2/usage')).Cpus
   assert.deepEqual([Total.at(-1), Largest[0]?.Name, Largest[0]?.Peaks.at(-1)], [1, 'web', 0.5])
 
-  // A node of 1.1 rejects the request too.
   cluster.peer.mode = 'failing'
   const own = await cluster.get<DailyUsage>('/mesh/stats/nodes/n1/usage')
   const { Missing, Cpus } = await cluster.get<DailyUsage>('/mesh/stats/nodes/n2/usage')

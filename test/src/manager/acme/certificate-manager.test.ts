@@ -4,7 +4,6 @@ import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { keyTypeName } from '#mesh/identity/key-types.ts'
-import { toJson, typedBody } from '#model/catalog-object.ts'
 import { ordersOf } from '#model/certificates/acme-order.ts'
 import { accountKeyOf } from '#model/certificates/edge-keys.ts'
 import { project } from '#model/kinds.ts'
@@ -137,36 +136,24 @@ test('a new account takes over an order in progress, without a failure', async (
   assert.doesNotMatch(cluster.logged.join(), /cannot get a certificate/)
 })
 
-test('beside a manager of 1.1, the account is P-256, and cannot be replaced or get a profile', async (t) => {
+test('the account can be replaced once it exists', async (t) => {
   const ca = new StubCa(Date.now)
   const cluster = await AcmeCluster.start()
   t.after(async () => {
     await cluster[Symbol.asyncDispose]()
     await ca[Symbol.asyncDispose]()
   })
-  const { mesh } = cluster.api
-  const setVersion = (MeshVersion: string): void => {
-    const stored = mesh.view().catalog.list('node').at(-1) ?? assert.fail()
-    const node = typedBody('node', stored)
-    const body = toJson({ ...node, Description: { ...node.Description, MeshVersion } })
-    const object = { kind: 'node', id: stored.id, claims: stored.claims, body }
-    mesh.apply([{ kind: 'update', object, ifVersion: null }])
-  }
   const errorOf = async (...args: string[]) => (await cluster.meshctl(...args)).err
   assert.match(await errorOf('cert', 'rotate-account'), /has no ACME account/)
 
-  setVersion('1.1.0')
   await cluster.post('/mesh/edge', { Enabled: true, Acme: await ca.listen() })
   await cluster.route('web', 'a.test')
   await cluster.waitFor('a.test', { Status: 'valid', KeyType: 'P-384' })
-  assert.match(await errorOf('cert', 'rotate-account'), /needs meshd 1.2 on every manager/)
-  assert.match(await errorOf('edge', 'update', '--acme-profile', 'classic'), /needs meshd 1.2/)
 
-  setVersion('1.2.0')
   await cluster.ok('cert', 'rotate-account')
   await cluster.ok('cert', 'renew', 'a.test')
   await waitFor('it is issued again', () => ca.orders[1]?.status === 'valid')
-  assert.deepEqual(ca.accounts.map(keyTypeName), ['P-256', 'P-384'])
+  assert.deepEqual(ca.accounts.map(keyTypeName), ['P-384', 'P-384'])
 })
 
 test('renews with a plain order if the CA refuses the replacement', async (t) => {

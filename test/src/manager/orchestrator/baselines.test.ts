@@ -104,18 +104,6 @@ for (const [name, silence] of Object.entries<(site: UpdatingSite) => void>({
   'no old task runs': (site) => {
     for (const task of site.running) site.report(task, 'failed')
   },
-  'the nodes run 1.1': (site) => {
-    for (const node of ['n1', 'n2']) {
-      site.patchNode(node, (it) => ({
-        ...it,
-        Description: { ...it.Description, MeshVersion: '1.1.0' },
-      }))
-    }
-    for (const [id, record] of site.nodeRecords) {
-      const description = { ...record.description, MeshVersion: '1.1.0' }
-      site.nodeRecords.set(id, { ...record, description })
-    }
-  },
   'the old task stays silent': (site) => {
     site.fail(404)
     site.advance(70_000)
