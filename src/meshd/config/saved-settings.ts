@@ -70,10 +70,14 @@ export async function loadSettings(disk: Disk): Promise<SavedSettings | null> {
   const bytes = await disk.read(path).catch(() => null)
   if (bytes === null) return null
   const saved = decodeJson(savedSettings, bytes)
-  if (!isRefused(saved)) return { ...saved, flags: pickSavable(saved.flags) }
+  if (!isRefused(saved)) return { ...saved, flags: migrate(pickSavable(saved.flags)) }
   const hint = `delete ${path} from the data directory, and start with all of this node's flags`
   throw new MeshError({ code: 'storage/corrupt', path, what: saved.refused, hint })
 }
+
+/** Renames the engine that meshd 1.1 and 1.2 may have saved as `node`. */
+const migrate = (flags: SavedSettings['flags']): SavedSettings['flags'] =>
+  flags['ingressEngine'] === 'node' ? { ...flags, ingressEngine: 'epoll' } : flags
 
 /** Writes the settings if they changed. A failure is logged: a full disk must not stop a start. */
 export async function saveSettings(disk: Disk, startup: Startup, log: Log): Promise<void> {

@@ -1,6 +1,6 @@
 import { readReplacedFiles } from '#platform/runtime/replaced-files.ts'
 import { controlRevision } from '#wire/ingress-message.ts'
-import { reportedEngine, startupSettingsSchema } from '#wire/ingress-settings.ts'
+import { startupSettingsSchema } from '#wire/ingress-settings.ts'
 import type { IngressLink } from './ingress-link.ts'
 import type { IngressSettings } from './ingress-process.ts'
 
@@ -16,12 +16,7 @@ export function diffIngress(
   settings: IngressSettings & { readonly version: string },
 ): Record<string, string> {
   const uid = settings.user?.uid ?? process.getuid?.()
-  const desired = {
-    ...settings,
-    engine: reportedEngine(settings.engine),
-    revision: controlRevision,
-    uid,
-  }
+  const desired = { ...settings, revision: controlRevision, uid }
   const running = { ...link.ready, ...link.ready.settings, uid: link.uid ?? uid }
   const changed = compared.filter((name) => running[name] !== desired[name])
   const replaced = readReplacedFiles(link.pid) ?? []

@@ -22,12 +22,12 @@ export interface WorkerLoop {
   readonly fallbackReason: string | null
 }
 
-/** Chooses io_uring if it works on this host, unless epoll is requested. `node` is a name for epoll. */
+/** Chooses io_uring if it works on this host, unless epoll is requested. */
 export function chooseEngine(
-  requested: Engine | 'auto' | 'node',
+  requested: Engine | 'auto',
   probe: () => string | null = probeRing,
 ): EngineChoice {
-  if (requested === 'epoll' || requested === 'node') {
+  if (requested === 'epoll') {
     return { engine: 'epoll', reason: 'requested', isFallback: false }
   }
 

@@ -46,7 +46,7 @@ async function sClient({ address }: Daemon, flags: string): Promise<string> {
 before(async () => {
   manager = await cluster.startNode('manager')
   // `node` is a name for epoll.
-  worker = await cluster.startNode('worker', { flags: ['--ingress-engine', 'node'] })
+  worker = await cluster.startNode('worker', { flags: ['--ingress-engine', 'epoll'] })
   sameEngine = await cluster.startNode('worker')
   const keyFile = join(cluster.dir, 'app.key')
   writeFileSync(caFile, certificate.chainPem)

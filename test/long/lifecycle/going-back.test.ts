@@ -94,13 +94,15 @@ async function startOldCluster(scope: AsyncDisposableStack) {
     await Promise.all(engines.map((engine) => engine.stop()))
   })
   await Promise.all(engines.map((engine) => engine.start()))
-  const startNode = (role: 'manager' | 'worker', { host, socket }: LanEngine, engine: string) => {
-    const prefix = [...host.prefix, 'env', `MESHD_INGRESS_ENGINE=${engine}`]
-    return cluster.startNode(role, { prefix, dockerSocket: socket })
-  }
+  const startNode = (role: 'manager' | 'worker', { host, socket }: LanEngine, engine: string) =>
+    cluster.startNode(role, {
+      prefix: host.prefix,
+      dockerSocket: socket,
+      flags: ['--ingress-engine', engine],
+    })
   const manager = await startNode('manager', engines[0], 'auto')
-  // In 1.1 that engine is Node's own sockets, and later it is epoll.
-  const worker = await startNode('worker', engines[1], 'node')
+  // An ingress of 1.2 reports this engine under another name, which both daemons must understand.
+  const worker = await startNode('worker', engines[1], 'epoll')
 
   const options = { env: { DOCKER_HOST: `unix://${engines[0].socket}` }, timeoutMs }
   const run = (...command: string[]): Promise<string> =>
@@ -155,14 +157,9 @@ async function underLoad(sockets: NamespaceSockets, action: () => Promise<void>)
 }
 
 /** Restarts a daemon as the package's `postinst` does, and waits for its new ingress. */
-async function install(
-  daemon: Daemon,
-  program: string,
-  manager: Daemon,
-  flags: readonly string[] = [],
-): Promise<void> {
+async function install(daemon: Daemon, program: string, manager: Daemon): Promise<void> {
   const handovers = countHandovers(daemon)
-  await replaceDaemon(daemon, program, flags)
+  await replaceDaemon(daemon, program)
 
   const format = '{{.Description.MeshVersion}} {{.Status.State}}'
   const expected = `${program === previousDaemon ? previousVersion : productVersion} ready`
@@ -183,8 +180,7 @@ test('a cluster with an imported Traefik upgrades and goes back', { skip }, asyn
   await t.test('the upgrade fails no request, and admits no forbidden client', () =>
     underLoad(sockets, async () => {
       await install(manager, currentDaemon, manager)
-      // The earlier daemon must take over from this ingress too, although it does not know that name.
-      await install(worker, currentDaemon, manager, ['--ingress-engine', 'epoll'])
+      await install(worker, currentDaemon, manager)
       writeFileSync(note, 'upgraded')
       await ok(manager, 'backup', 'run', 's_data')
     }),

@@ -40,6 +40,7 @@ export class FakeMachines implements MachineConnector {
   readonly responses: Record<string, unknown> = {
     'GET /mesh/doctor': { Findings: [] },
     'GET /mesh/doctor/firewall/self': [],
+    'GET /mesh/settings/self': [],
     'GET /mesh/volumes': [],
     'GET /mesh/backup-targets': [],
     'GET /services': [],

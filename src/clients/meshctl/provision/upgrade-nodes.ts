@@ -2,6 +2,7 @@
 import { oneLine } from '#mesh/base/mesh-error.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { ApiNode } from '#model/responses/objects.ts'
+import { conflictError } from '../session/command-error.ts'
 import { selectContext, type LocalSession } from '../session/connection.ts'
 import { nodeName } from '../session/session.ts'
 import { withHeartbeat } from './heartbeat.ts'
@@ -46,6 +47,7 @@ export async function upgradeNodes(
   const nodes = await client.call('GET /nodes')
   const managers = await findManagers(client, nodes, machines)
   const upgrades = planUpgrades(machines, nodes, version)
+  for (const machine of upgrades) await requireValidSettings(machine)
   const packages = await providePackages(upgrades, flags.package, io, scope)
 
   const run: InstallRun = { io, client, flags, version, packages }
@@ -59,6 +61,24 @@ export async function upgradeNodes(
 
   io.out(`${describeVersions(await client.call('GET /nodes'), version)}\n`)
   await printHealth(run)
+}
+
+/**
+ * Checks that the new daemon will accept the machine's settings. It migrates the saved ones itself.
+ *
+ * @throws CommandError (conflict) if the machine is given `ingress-engine: node`.
+ */
+async function requireValidSettings({ name, ssh }: InspectedMachine): Promise<void> {
+  using client = ssh.openPrivilegedClient()
+  const settings = await client.call('GET /mesh/settings/self')
+  const engine = settings.find(
+    ({ Name, Source }) => Name === 'ingress-engine' && Source !== 'saved',
+  )
+  if (engine?.Value !== 'node') return
+  throw conflictError(
+    `${name} sets ingress-engine to node, which is now called epoll`,
+    `write epoll in ${oneLine(engine.Place)} there, restart its meshd, and repeat this command`,
+  )
 }
 
 async function upgradeNode(

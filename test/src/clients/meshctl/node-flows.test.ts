@@ -125,6 +125,17 @@ test('node add upgrades no node, and node upgrade adds none', async () => {
   assert.ok(it.printed.includes('All nodes run meshd 1.9.0.\n'))
 })
 
+test('node upgrade finds the engine `node` before it changes a machine, unless it is saved', async () => {
+  using it = await createLaptop('ab')
+  const setting = { Name: 'ingress-engine', Value: 'node', Place: '/etc/meshd/config.yaml' }
+  it.fake.responses['GET /mesh/settings/self'] = [{ ...setting, Source: 'file' }]
+  await it.assertRefuses(it.upgrade('ab'), /write epoll in \/etc\/meshd\/config.yaml/)
+
+  it.fake.responses['GET /mesh/settings/self'] = [{ ...setting, Source: 'saved' }]
+  await it.upgrade('ab')
+  assert.ok(it.printed.includes('All nodes run meshd 1.9.0.\n'))
+})
+
 test('each check with an error of the doctor needs its own --accept', async () => {
   using it = await createLaptop('a')
   const Findings = ['disk', 'disk', 'engine'].map((Check) => ({

@@ -84,6 +84,17 @@ test('does not save one-time flags such as the join token', async () => {
   assert.deepEqual((await loadSettings(disk))?.flags, { runtime: 'docker' })
 })
 
+test('the engine `node` becomes epoll if it is saved, and is refused if it is given', async () => {
+  const disk = new MemoryDisk()
+  await start(disk, { ingressEngine: 'epoll' })
+  const text = new TextDecoder().decode((await disk.read('settings.json')) ?? undefined)
+  await disk.replace('settings.json', new TextEncoder().encode(text.replace('"epoll"', '"node"')))
+
+  const { config, warnings } = await start(disk, {})
+  assert.deepEqual([config.ingressEngine, warnings], ['epoll', []])
+  await assert.rejects(start(disk, { ingressEngine: 'node' }), /must be epoll in place of node/)
+})
+
 test('a flag replaces the saved one, with a warning', async () => {
   const disk = new MemoryDisk()
   await start(disk, savedFlags)

@@ -9,7 +9,6 @@ test('chooses io_uring if it works, and does not probe if epoll is requested', (
     return null
   }
   assert.equal(chooseEngine('epoll', probe).engine, 'epoll')
-  assert.equal(chooseEngine('node', probe).engine, 'epoll')
   assert.deepEqual(probes, [])
   for (const [engine, reason] of [
     ['auto', 'detected'],
