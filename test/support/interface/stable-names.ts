@@ -15,7 +15,7 @@ import { startSampleCluster } from './sample-cluster.ts'
 /** Lists of names by their subject, such as the flags of `meshctl top`. */
 export type StableNames = ReadonlyMap<string, readonly string[]>
 
-const pagePath = join(productRoot, 'docs/reference/stable-names.md')
+const pagePath = join(productRoot, 'test/support/interface/stable-names.md')
 const listingPattern = /(?<=```text\n)[^`]*/
 
 const experimentalName = /^(?:mesh\.|--)(?:sleep|scale|canary)\b|^meshd_(?:canary|traffic)_/

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { currentNames, listedNames, missingNames } from '#test/support/interface/stable-names.ts'
 
-test('the code and docs/reference/stable-names.md have the same stable names', async () => {
+test('the code and test/support/interface/stable-names.md have the same stable names', async () => {
   const listed = listedNames()
   const current = await currentNames()
 
