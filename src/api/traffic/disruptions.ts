@@ -1,7 +1,7 @@
 // Handlers for `/mesh/disruptions`: what stopping tasks have cost the clients of each service. Neither
 // needs a leader.
 import * as z from 'zod'
-import { type ClusterView } from '#model/observed.ts'
+import type { ClusterView } from '#model/observed.ts'
 import { tasksOfService } from '#model/task.ts'
 import { DisruptionTable, type Disruption } from '#model/traffic/disruption.ts'
 import { disruptionsSchema } from '#wire/ingress-counts.ts'

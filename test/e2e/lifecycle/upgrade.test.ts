@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { writeFileSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -150,7 +150,7 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     )
   })
 
-  test('rejects a distant version as a new node, and on a data directory', async () => {
+  test('rejects a distant version as a new node, and data that is too new', async () => {
     const [first, , last] = fixture.machines
     const program = await buildDaemonAs(versionAfter(3), dir)
     const up = (dataDir: string, ...flags: string[]) => {
@@ -161,8 +161,9 @@ describe('a cluster of three engines', { skip: enginesUnavailable() }, () => {
     await last.daemon.stop()
     const joined = await up(join(dir, 'new'), '--join', await joinLine(first.daemon, 'worker'))
     assert.match(joined.stderr, /the node runs meshd .*, but n\d runs .*one minor release/)
+    writeFileSync(join(dataDirOf(last), 'version'), `${versionAfter(5)}\n`)
     const resumed = await up(dataDirOf(last))
-    assert.match(resumed.stderr, /cannot use this data directory.*releases in between/s)
+    assert.match(resumed.stderr, /cannot use this data directory.*one minor release newer/s)
     assert.deepEqual([joined.code, resumed.code], [1, 1])
   })
 })

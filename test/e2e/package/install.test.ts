@@ -102,17 +102,19 @@ describe('the Debian package', { skip }, () => {
     ])
   })
 
-  test('the package refuses a data directory that is too old, and installs nothing', async () => {
+  test('the package refuses a data directory that is too new, and installs nothing', async () => {
     for (const [dir, config] of [
       ['/var/lib/meshd', '#data-dir: /unused'],
       ['/var/lib/old data', 'data-dir: "/var/lib/old data" # moved'],
     ]) {
       await run(`mkdir /etc/meshd '${dir}'
-        echo '${config}' >/etc/meshd/config.yaml; echo 1.0.0 >'${dir}/version'`)
+        echo '${config}' >/etc/meshd/config.yaml; echo 9.0.0 >'${dir}/version'; touch '${dir}/identity.json'`)
       const { code, stderr } = await machine.attempt(`dpkg -i dist/${debOf(productVersion)}`)
-      assert.match(stderr, new RegExp(`${dir}, which meshd 1.0.0 wrote.*\ntry: `))
+      assert.match(stderr, /older than meshd 9.0.0, which wrote.*\ntry: /)
       assert.equal(code, 1)
-      await run(`[ ! -e /usr/lib/meshd ]; rm -r /etc/meshd '${dir}/version'; rmdir '${dir}'`)
+      await run(
+        `[ ! -e /usr/lib/meshd ]; rm -r /etc/meshd '${dir}/version' '${dir}/identity.json'; rmdir '${dir}'`,
+      )
     }
   })
 

@@ -14,7 +14,6 @@ import { inRunnerNetwork } from '#test/support/namespaces.ts'
 import { versionAfter } from '#test/support/package/next-release.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-packages-'))
-/** A release accepts only a data directory that is at most one minor release older. */
 const nextVersion = `${versionAfter(1)}-rc.1`
 const online = inRunnerNetwork('env').join(' ')
 

@@ -10,15 +10,11 @@ export const currentDaemon: string =
   process.env['MESH_TEST_DAEMON'] ?? join(productRoot, 'bin/meshd')
 
 /** Restarts a daemon as `program`, in the way of the package's `postinst`. */
-export async function replaceDaemon(
-  daemon: Daemon,
-  program: string,
-  flags: readonly string[] = [],
-): Promise<void> {
+export async function replaceDaemon(daemon: Daemon, program: string): Promise<void> {
   process.kill(daemon.pid, 'SIGUSR2')
   await daemon.exited()
   daemon.program = program
-  daemon.start(undefined, flags)
+  daemon.start()
   await waitUntilUp(daemon)
 }
 

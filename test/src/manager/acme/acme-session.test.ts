@@ -7,7 +7,7 @@ import type { AcmeSettings } from '#model/edge/acme-settings.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { StubCa } from '#test/support/acme/stub-ca.ts'
 
-const accountKeyPem = keyGenerator.accountKey(false)
+const accountKeyPem = keyGenerator.accountKey()
 const open = (acme: AcmeSettings): AcmeSession =>
   new AcmeSession({ acme, accountKeyPem, clock, signal: new AbortController().signal })
 

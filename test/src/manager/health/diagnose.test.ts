@@ -64,6 +64,7 @@ function reportOf({ size = 3, isBlocked, dropsPackets, ...faults }: Faults, chec
     })
     return {
       version: '1.0.0',
+      imageVolumes: [],
       filteredPorts: [],
       refusingTargets: [],
       gatewayErrors: [],
@@ -138,6 +139,7 @@ function observationOf(text: string): NodeObservation {
     capabilityCount: 0,
   }
   return observationSchema.parse({
+    imageVolumes: [],
     filteredPorts: [],
     refusingTargets: [],
     gatewayErrors: [],

@@ -6,7 +6,7 @@ import { volumesCheck } from '#manager/health/volume-rules.ts'
 import type { Examination, ImageVolumeObservation } from '#model/diagnosis/observations.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
-type Observe = (task: string) => readonly ImageVolumeObservation[] | undefined
+type Observe = (task: string) => readonly ImageVolumeObservation[]
 
 /** Runs the check for a task on n1 whose image declares `/data`. `reporter` is the node that answers. */
 function examine(Labels: Record<string, string>, observe: Observe, reporter = 'n1') {
@@ -47,7 +47,7 @@ test('says nothing of an empty volume, or of a cache', () => {
 test("a volume that the task's own node has not read is a gap", () => {
   const unread = { findings: [], gaps: ["the image's VOLUME of db"] }
   assert.deepEqual(
-    examine({}, () => undefined),
+    examine({}, () => []),
     unread,
   )
   assert.deepEqual(examine({}, withFiles, 'n2'), unread)
