@@ -1,5 +1,5 @@
 // Reads the output of `npm run bench -- traffic` from standard input, and writes its chart and table
-// into `docs/benchmarks.md`.
+// into `bench/README.md`.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,7 +8,7 @@ import { productRoot } from '#platform/runtime/paths.ts'
 import { formatChart } from './report.ts'
 import { trafficRows } from './traffic-rows.ts'
 
-const path = join(productRoot, 'docs/benchmarks.md')
+const path = join(productRoot, 'bench/README.md')
 const betweenMarkers = /(?<=<!-- traffic results -->).*(?=<!-- end of traffic results -->)/s
 
 const chart = formatChart(trafficRows, await text(process.stdin))
