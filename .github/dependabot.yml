@@ -5,7 +5,7 @@ updates:
     schedule:
       interval: weekly
     groups:
-      # Both architectures ship the same Node. docs/releasing.md has the steps for an update.
+      # Both architectures ship the same Node. docs/dev/releasing.md has the steps for an update.
       node:
         patterns: ['node-linux-*', '@types/node']
       # These packages share their interfaces, so they move together.

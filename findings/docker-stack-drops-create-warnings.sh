@@ -2,7 +2,7 @@
 # Docker CLI 29.5.2: `docker stack deploy` drops the daemon's warnings about a service that it creates.
 #
 # The API returns `Warnings` for both a create and an update, and `docker service create` prints them.
-# A stack's first deployment is silent, and only the second one shows them. docs/edge.md mentions this.
+# A stack's first deployment is silent, and only the second one shows them. docs/traffic/edge.md mentions this.
 # The daemon is a stub here. Needs micromamba and python3.
 #
 # Output seen:

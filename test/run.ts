@@ -1,7 +1,7 @@
 /**
  * Runs the tests: `bin/node test/run.ts [--changed [--base COMMIT] | --ci | --long [--seed N] | --soak NAME]
  * [--shard I/N] [--verbose] [--record-times] [--record-passed FILE] [PATH …]`. `runner/plan.ts` describes the tiers. Paths
- * restrict the run to those files or folders. `docs/soak.md` has the further flags of `--soak cluster`.
+ * restrict the run to those files or folders. `docs/dev/soak.md` has the further flags of `--soak cluster`.
  *
  * It prints a line for each folder, and a failure in full as soon as its job ends. Last come the failed
  * tests, the command that repeats their files, and `N passed, N failed, N skipped`.

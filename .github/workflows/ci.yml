@@ -93,7 +93,7 @@ jobs:
           path: /tmp/shards
       - run: bin/install && bin/node test/runner/check-promises.ts "$TIER" /tmp/shards/*/passed.json
 
-  # Random actions and faults on a new seed, and the growth of memory; see docs/soak.md.
+  # Random actions and faults on a new seed, and the growth of memory; see docs/dev/soak.md.
   soak:
     if: github.event_name == 'schedule'
     runs-on: ubuntu-24.04

@@ -1,4 +1,4 @@
-# Publishes the version of a tag. docs/releasing.md lists the variables and secrets that it needs.
+# Publishes the version of a tag. docs/dev/releasing.md lists the variables and secrets that it needs.
 name: Release
 
 on:

@@ -140,7 +140,7 @@ test(
     })
     const table = await buildAuthzMatrix(n3, callers)
     console.log(table.join('\n'))
-    const page = readFileSync(join(import.meta.dirname, '../../docs/reference/security.md'), 'utf8')
+    const page = readFileSync(join(import.meta.dirname, '../../docs/dev/authorization.md'), 'utf8')
     assert.deepEqual(table.map(unpadded), tableIn(page).map(unpadded))
 
     // The credentials of a manager's ingress open the data path, and nothing else.

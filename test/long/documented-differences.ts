@@ -1,7 +1,6 @@
-// Reads the tables of docs/reference/compatibility.md with which the comparisons check their results.
+// Reads the tables of the docs with which the comparisons check their results.
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { readSourceFile } from '#tools/packaging/release.ts'
 
 /**
  * One row: the request, the field, the other program's value and meshd's. Each cell has alternatives
@@ -15,12 +14,9 @@ const patternsOf = (cell: string): RegExp[] =>
       new RegExp(`^${glob.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}$`, 's'),
   )
 
-/** The rows below a heading. The fifth column must give a reason. */
-export function documentedDifferences(heading: string): DocumentedDifference[] {
-  const page = readFileSync(
-    join(import.meta.dirname, '../../docs/reference/compatibility.md'),
-    'utf8',
-  )
+/** The rows below a heading of a page. The fifth column must give a reason. */
+export function documentedDifferences(path: string, heading: string): DocumentedDifference[] {
+  const page = readSourceFile(path)
   const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? ''
   const lines = section.split('\n').filter((line) => line.startsWith('|'))
   return lines.slice(2).map((line) => {

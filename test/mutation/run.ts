@@ -1,6 +1,6 @@
 /**
  * Runs mutation tests: `bin/node test/mutation/run.ts FOLDER [--seed N] [AREA …]`. FOLDER has Stryker's
- * instrumenter, and gets the list of killed mutants, which later runs skip. See `docs/contributing.md`.
+ * instrumenter, and gets the list of killed mutants, which later runs skip. See `docs/dev/contributing.md`.
  */
 import { spawnSync } from 'node:child_process'
 import { hash } from 'node:crypto'

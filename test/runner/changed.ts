@@ -1,4 +1,4 @@
-// Selects the tests of `npm test -- --changed`. `docs/contributing.md` states the rules.
+// Selects the tests of `npm test -- --changed`. `docs/dev/contributing.md` states the rules.
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'

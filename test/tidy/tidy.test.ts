@@ -1,4 +1,4 @@
-// Checks the project's rules on imports, layout, names and documents (docs/contributing.md).
+// Checks the project's rules on imports, layout, names and documents (docs/dev/contributing.md).
 
 import assert from 'node:assert/strict'
 import { existsSync, globSync, readFileSync } from 'node:fs'
@@ -292,7 +292,7 @@ const anchorsOf = (path: string): string[] =>
   )
 
 describe('documents', () => {
-  const documents = globSync(['README.md', '{docs,mesh,src,tools}/**/*.md'], { cwd: root })
+  const documents = globSync(['README.md', '{bench,docs,mesh,src,tools}/**/*.md'], { cwd: root })
 
   test('a folder with four or more source files has a README', () => {
     const folders = Map.groupBy(productFiles, ({ path }) => `${dirname(path)}/README.md`)
@@ -303,6 +303,13 @@ describe('documents', () => {
       offenders.map(([path]) => path),
       [],
     )
+  })
+
+  test('the hand-written manual has at most 72,000 words', () => {
+    const uncounted = /^docs\/(?:dev\/|examples\/|reference\/(?:meshctl|meshd|labels)\.md)/
+    const pages = documents.filter((path) => isIn(['docs'], path) && !uncounted.test(path))
+    const words = pages.flatMap((path) => read(path).match(/\S+/g) ?? [])
+    assert.ok(pages.length > 30 && words.length <= 72_000, `${words.length} words`)
   })
 
   test('the links and project paths in documents and comments exist', () => {

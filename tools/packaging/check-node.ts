@@ -18,7 +18,7 @@ try {
     process.stdout.write(`npm has no security release of Node after ${pinned}\n`)
   } else {
     process.stderr.write(`error: Node ${pinned} lacks the security fixes of ${missed.join(', ')}\n`)
-    process.stderr.write('try: follow "Updating Node" in docs/releasing.md\n')
+    process.stderr.write('try: follow "Updating Node" in docs/dev/releasing.md\n')
     process.exitCode = 1
   }
 } catch (error) {

@@ -8,27 +8,27 @@ import { markdownTable } from './command-pages.ts'
 /** The text below each heading, in the order of the page. */
 const introductions: Readonly<Record<LabelSection, string>> = {
   Sites:
-    "These labels publish a service through [the edge](../edge.md), meshd's built-in reverse proxy. You can use\n" +
+    "These labels publish a service through [the edge](../traffic/edge.md), meshd's built-in reverse proxy. You can use\n" +
     "Traefik's labels instead. The options that do not need `mesh.route` apply to those routes too.",
-  Services: 'See [Operations](../operations.md) and [Networks](../networks.md).',
+  Services: 'See [Running a cluster](../operate/cluster.md) and [Networks](../apps/networks.md).',
   'Published ports':
-    'The [ingress](../ingress.md) is the proxy that serves published ports on every node. Replace `PORT` with the\n' +
+    'The [ingress](../traffic/ports.md) is the proxy that serves published ports on every node. Replace `PORT` with the\n' +
     'published port: for `8080:80`, write `mesh.ingress.8080.protocol=http`. A UDP port has only these options:\n' +
     `${udpOptions.map((option) => `\`${option}\``).join(', ')}.`,
   Containers:
     "These labels hold options of `docker run` that Swarm's services lack. If you change one of them, the tasks are\n" +
-    'replaced. See [Operations](../operations.md#container-labels).',
-  Jobs: 'A job is a service whose tasks run to completion. See [Jobs](../jobs.md).',
+    'replaced. See [Running a cluster](../operate/cluster.md#container-labels).',
+  Jobs: 'A job is a service whose tasks run to completion. See [Jobs](../apps/jobs.md).',
   Traffic:
-    'See [Canaries](../canaries.md) and [Scaling](../scaling.md).\n\n' +
+    'See [Canaries](../apps/canaries.md) and [Scaling](../apps/scaling.md).\n\n' +
     'An entry of `mesh.sleep.ignore` has one of three forms:\n\n' +
     '- A path, such as `/health`. A final `*` matches any rest, as in `/status/*`. While the service sleeps, the request gets 200.\n' +
     '- `monitor:TEXT` matches a `User-Agent` that contains the text. While the service sleeps, the request gets 200.\n' +
     '- `crawler:TEXT` matches in the same way, but the request gets 503.',
-  Volumes: 'See [Volumes](../volumes.md).',
+  Volumes: 'See [Volumes](../data/volumes.md).',
   Backups:
-    'These labels apply to the volumes that [tie your service to a node](../volumes.md#which-volumes-tie-a-service-to-a-node),\n' +
-    'such as the named volume of a database with one replica. See [Backups](../backup.md).',
+    'These labels apply to the volumes that [tie your service to a node](../data/volumes.md#which-data-is-kept),\n' +
+    'such as the named volume of a database with one replica. See [Backups](../data/backup.md).',
 }
 
 /** Returns the reference in Markdown. */

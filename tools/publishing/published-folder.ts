@@ -1,4 +1,4 @@
-// Adds a version to the published folder. `docs/releasing.md` has the layout.
+// Adds a version to the published folder. `docs/dev/releasing.md` has the layout.
 
 import { cpSync, existsSync, globSync, mkdtempDisposableSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -89,7 +89,7 @@ function warnOfUnpreparedPages({ url, fingerprint, report }: ReleaseRequest): vo
     // gpg prints a fingerprint in groups.
     if (readSourceFile(page).replaceAll(' ', '').includes(wanted)) continue
     report(
-      `warning: ${page} lacks ${wanted}, so the site may say that nothing is published; see step 2 of docs/releasing.md`,
+      `warning: ${page} lacks ${wanted}, so the site may say that nothing is published; see step 2 of docs/dev/releasing.md`,
     )
   }
 }

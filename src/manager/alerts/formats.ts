@@ -1,4 +1,4 @@
-// The formats of a message. docs/reference/monitoring.md describes them to the authors of receivers.
+// The formats of a message. docs/operate/monitoring.md describes them to the authors of receivers.
 import type { WebhookFormat } from '#model/notify/receiver.ts'
 import { headlineOf, plainTextOf, type NotifyEvent, type NotifyMessage } from './message.ts'
 

@@ -78,7 +78,11 @@ async function play({ manager, dir }: ClientCluster, played: readonly Step[]) {
   }
   const options = { env, timeoutMs: 400_000 }
   const { code, stdout, stderr } = await runProgram('ansible-playbook', ['--diff', path], options)
-  assert.equal(code, 0, `${stdout}${stderr}\nThe test needs the packages in docs/contributing.md.`)
+  assert.equal(
+    code,
+    0,
+    `${stdout}${stderr}\nThe test needs the packages in docs/dev/contributing.md.`,
+  )
   const changed = stdout
     .split('TASK [')
     .flatMap((part) => (/^changed:/m.test(part) ? part.slice(0, part.indexOf(']')) : []))

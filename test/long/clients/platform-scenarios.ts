@@ -1,5 +1,5 @@
 // The requests, fields and names on which Portainer, CapRover and Dokploy rely, by the sources that
-// docs/integrations.md dates. The platforms do not run here: busybox stands in for their images.
+// docs/examples/integrations dates. The platforms do not run here: busybox stands in for their images.
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,5 +1,5 @@
 // Debian's logrotate, fail2ban and CrowdSec on the access log of a real daemon with a confined ingress.
-// Their settings are those of docs/access-log.md, and their rules for Traefik are unchanged.
+// Their settings are those of docs/operate/requests.md, and their rules for Traefik are unchanged.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -52,7 +52,7 @@ function write(path: string, text: string): string {
 
 /** Returns the code block of the documentation that begins with a comment with this path. */
 function documented(path: string): string {
-  const page = readFileSync(join(checkout, 'docs/access-log.md'), 'utf8')
+  const page = readFileSync(join(checkout, 'docs/operate/requests.md'), 'utf8')
   return page.split(`# ${path}\n`)[1]?.split('```')[0] ?? assert.fail(path)
 }
 

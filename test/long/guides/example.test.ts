@@ -1,4 +1,4 @@
-// Runs the commands of docs/example.md against two booted machines with ufw. Each test starts from the state that
+// Runs the commands of docs/examples/gitea/README.md against two booted machines with ufw. Each test starts from the state that
 // the one before it left. A command must print the lines that the page shows. Only addresses are replaced.
 
 import assert from 'node:assert/strict'
@@ -83,7 +83,7 @@ describe('the example with Gitea', { skip }, () => {
   })
   after(() => scope.disposeAsync())
 
-  for (const section of readSourceFile('docs/example.md').split(/^## /m).slice(1)) {
+  for (const section of readSourceFile('docs/examples/gitea/README.md').split(/^## /m).slice(1)) {
     test(`the step "${section.split('\n')[0]}" works`, async () => {
       for (const { command, shown } of consoleSteps(section)) await runCommand(command, ...shown)
     })

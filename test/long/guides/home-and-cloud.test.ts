@@ -1,4 +1,4 @@
-// docs/home-and-cloud.md on real engines: n1 is a public manager with the edge, and the workers n2 and n3
+// docs/operate/cluster.md on real engines: n1 is a public manager with the edge, and the workers n2 and n3
 // are behind different routers. Each test starts from the state that the one before it left.
 
 import assert from 'node:assert/strict'

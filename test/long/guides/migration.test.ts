@@ -1,4 +1,4 @@
-// Runs the commands of docs/migrating.md on three booted machines, with a real Swarm, Traefik, ACME server
+// Runs the commands of docs/move/swarm.md on three booted machines, with a real Swarm, Traefik, ACME server
 // and PostgreSQL.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -17,7 +17,7 @@ import { observedEntrypoint } from '#test/support/volumes/database.ts'
 import { Ledger } from '#test/support/volumes/ledger.ts'
 import { postgresDataDir, postgresImage } from '#test/support/volumes/postgres-image.ts'
 
-const guide = readFileSync(join(productRoot, 'docs/migrating.md'), 'utf8')
+const guide = readFileSync(join(productRoot, 'docs/move/swarm.md'), 'utf8')
 const client = '198.18.61.254'
 
 // Without IPVS, a Swarm has neither virtual IPs nor its routing mesh, so the stacks use neither.

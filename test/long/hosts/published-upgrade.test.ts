@@ -302,7 +302,7 @@ describe('a site on the previous published release', { skip }, () => {
   })
 
   test("serves while the guide's command finishes the upgrade, and apt follows the new release", async () => {
-    const [upgradeAll = ''] = documentedCommands('docs/operations.md', 'Upgrading')
+    const [upgradeAll = ''] = documentedCommands('docs/operate/upgrading.md', 'Upgrade a cluster')
     await underLoad(() => onLaptop(upgradeAll.replaceAll('@n', '@h')))
 
     assert.deepEqual(await versions(), Array(3).fill(productVersion))

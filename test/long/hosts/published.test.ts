@@ -149,7 +149,7 @@ describe('a published release', { skip }, () => {
     await page.locator('main').getByText(`${url}/install.sh`).waitFor()
     await page.locator('main').getByText(`${url}/releases/${first}/meshctl-${first}.tgz`).waitFor()
 
-    await page.goto(`${url}/docs/architecture.html`)
+    await page.goto(`${url}/docs/dev/architecture.html`)
     await page.locator('.diagram svg').first().waitFor()
     assert.deepEqual(faults, [])
   })

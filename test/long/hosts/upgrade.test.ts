@@ -1,5 +1,5 @@
 // Upgrades the previous release's package to this tree's on three managers and a worker, and goes back, with the steps of
-// docs/operations.md. Each test starts from the state that the previous test left.
+// docs/operate/upgrading.md. Each test starts from the state that the previous test left.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -110,8 +110,8 @@ const nodeOf = (name: string): string =>
 
 /** Returns the command of the page's steps that begins with `start`. */
 function documented(start: string, version = productVersion): string {
-  const sections = readSourceFile('docs/operations.md').split(/^## /m)
-  const steps = sections.find((section) => section.startsWith('Upgrading\n')) ?? ''
+  const sections = readSourceFile('docs/operate/upgrading.md').split(/^## /m)
+  const steps = sections.find((section) => section.startsWith('Upgrade a cluster\n')) ?? ''
   const command = new RegExp(`${start}[^\`\n]*`).exec(steps)?.[0] ?? assert.fail(start)
   return command.replace('VERSION', version).replace('amd64', architecture)
 }

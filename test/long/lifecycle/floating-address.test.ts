@@ -1,4 +1,4 @@
-// What docs/floating-address.md promises, for IPv4 and IPv6, with a client on the segment.
+// What docs/operate/lost-machine.md promises, for IPv4 and IPv6, with a client on the segment.
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-// The site of docs/lost-machine.md loses a machine, and nobody runs a command. The guide quotes the reported times.
+// The site of docs/operate/lost-machine.md loses a machine, and nobody runs a command. The PostgreSQL example quotes the reported times.
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'

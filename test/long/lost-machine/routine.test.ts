@@ -1,4 +1,4 @@
-// Routine work on the site of docs/lost-machine.md, under writes. Each test starts from the state that the
+// Routine work on the site of docs/operate/lost-machine.md, under writes. Each test starts from the state that the
 // test before it left. The guide quotes the reported times.
 import assert from 'node:assert/strict'
 import { appendFileSync } from 'node:fs'

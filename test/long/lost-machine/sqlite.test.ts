@@ -1,5 +1,5 @@
-// Follows docs/lost-machine.md for a site with SQLite, whose visitors find it by a DNS record in Knot.
-// The guide quotes the reported times.
+// Follows docs/operate/lost-machine.md for a site with SQLite, whose visitors find it by a DNS record in Knot.
+
 import assert from 'node:assert/strict'
 import { Resolver } from 'node:dns/promises'
 import { after, before, describe, test } from 'node:test'
@@ -20,7 +20,7 @@ import {
 } from './example-cluster.ts'
 import { querySite, siteHost, writeSite } from './site.ts'
 
-const guide = readSourceFile('docs/lost-machine.md')
+const guide = readSourceFile('docs/operate/lost-machine.md')
 const shownAlert = /```text\n([^]*?)\n```/.exec(guide)?.[1]?.split('\n') ?? []
 
 /** The constraint only makes n2 the first home, as in the guide. */

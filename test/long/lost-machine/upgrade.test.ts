@@ -37,7 +37,7 @@ const installScript = (version: string): string =>
 
 const exampleOf = (checkout: string): string => join(checkout, 'docs/examples/postgres-ha')
 
-/** Installs this tree's package, and waits for what docs/operations.md asks before the next node. */
+/** Installs this tree's package, and waits for what docs/operate/upgrading.md asks before the next node. */
 async function upgrade(host: DebianHost): Promise<void> {
   await host.run(installScript(productVersion))
   await host.poll(`

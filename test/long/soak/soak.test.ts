@@ -1,4 +1,4 @@
-// Random, overlapping actions and faults on a real cluster. `docs/soak.md` describes the test, and
+// Random, overlapping actions and faults on a real cluster. `docs/dev/soak.md` describes the test, and
 // `npm run soak` sets its variables. In the long tier, it runs one round.
 import assert from 'node:assert/strict'
 import { appendFileSync, mkdirSync, mkdtempSync, writeFileSync } from 'node:fs'

@@ -30,7 +30,7 @@ export class UsageLog implements Disposable {
   }
 }
 
-/** Returns the figures that must stay level. `docs/soak.md` says why compiled code and logs do not. */
+/** Returns the figures that must stay level. `docs/dev/soak.md` says why compiled code and logs do not. */
 function figuresOf(usage: Usage): Figures {
   const figures: Figures = {}
   for (const kind of ['residentBytes', 'descriptors'] as const) {

@@ -15,11 +15,11 @@ import { compare, Transcript } from './transcript.ts'
 
 /**
  * Sends the same requests to a Swarm on Engine 28 and to meshd, each of one node. Statuses, messages
- * and objects must be the same, except for the rows of the table in docs/reference/compatibility.md.
+ * and objects must be the same, except for the rows of the table in docs/dev/swarm-comparison.md.
  */
 describe("comparison with Swarm's API", { skip: swarmUnavailable() ?? false }, () => {
   const scope = new AsyncDisposableStack()
-  const rows = documentedDifferences('The API')
+  const rows = documentedDifferences('docs/dev/swarm-comparison.md', 'The API')
   const occurred = new Set<DocumentedDifference>()
   let sockets: readonly [swarm: string, mesh: string]
 

@@ -118,7 +118,7 @@ describe('meshd and a Swarm on one Engine 28', { skip: swarmUnavailable() ?? fal
     const differences = [...new Set([...theirs.keys(), ...ours.keys()])]
       .filter((key) => theirs.get(key) !== ours.get(key))
       .map((key) => [...key.split('|'), theirs.get(key) ?? 'absent', ours.get(key) ?? 'absent'])
-    const rows = documentedDifferences('Containers')
+    const rows = documentedDifferences('docs/dev/swarm-comparison.md', 'Containers')
     const unexpected = differences.filter((found) => !rows.some((row) => isCovered(found, row)))
     assert.equal(unexpected.length, 0, unexpected.map((cells) => cells.join(' | ')).join('\n'))
     assert.deepEqual(

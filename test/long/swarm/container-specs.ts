@@ -1,4 +1,4 @@
-// The services whose containers `beside.test.ts` compares. docs/reference/compatibility.md uses their names.
+// The services whose containers `beside.test.ts` compares. docs/dev/swarm-comparison.md uses their names.
 
 /** The fields of a service that differ from a sleeping busybox. */
 export interface ContainerCase {

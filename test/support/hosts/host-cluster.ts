@@ -37,7 +37,7 @@ export async function importImages(
 
 /** Returns a script that installs and starts a firewall. It also opens port 8080. */
 export function firewallScript(name: 'ufw' | 'firewalld'): string {
-  const rules = documentedCommands('docs/firewall.md', name)
+  const rules = documentedCommands('docs/hosts.md', name)
     .join('\n')
     .replaceAll('10.0.0.0/24', hostRange)
     .replace('80,443', '80,443,8080')

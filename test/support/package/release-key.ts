@@ -1,4 +1,4 @@
-// A throw-away release key, which the commands of `docs/releasing.md` make and replace.
+// A throw-away release key, which the commands of `docs/dev/releasing.md` make and replace.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -34,7 +34,8 @@ export class ReleaseKey implements AsyncDisposable {
 
   /** Follows a section of the guide, and returns the `GNUPGHOME` of a CI job that has imported the result. */
   async follow(heading: 'The key' | 'After a leak of the key'): Promise<string> {
-    for (const command of documentedCommands('docs/releasing.md', heading)) await this.run(command)
+    for (const command of documentedCommands('docs/dev/releasing.md', heading))
+      await this.run(command)
 
     const home = this.#newHome()
     await runIn(home, `gpg --import ${this.offlineHome}/signing-key.asc`)

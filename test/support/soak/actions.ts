@@ -390,7 +390,7 @@ async function restoreBlog(operator: SoakOperator): Promise<void> {
   operator.history.restores.push({ service: 'blog_db', startMs, endMs: Date.now() })
 }
 
-/** Removes a node in the steps of `docs/operations.md`, and joins its machine again. */
+/** Removes a node in the steps of `docs/operate/cluster.md`, and joins its machine again. */
 async function rejoin(operator: SoakOperator, node: MachineName): Promise<void> {
   let id = ''
   await operator.insist(`info on ${node}`, async () => {

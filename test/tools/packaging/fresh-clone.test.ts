@@ -34,8 +34,8 @@ test("the README's service and the example stack publish different ports", () =>
   )
 })
 
-test("the README's figures are results of docs/benchmarks.md", () => {
-  const benchmarks = readSourceFile('docs/benchmarks.md')
+test("the README's figures are results of docs/reference/benchmarks.md", () => {
+  const benchmarks = readSourceFile('docs/reference/benchmarks.md')
   const readme = readSourceFile('README.md')
   const costsIn = (row: string): string[] => {
     const line = benchmarks.split('\n').find((it) => it.startsWith(`| \`${row}\``)) ?? ''

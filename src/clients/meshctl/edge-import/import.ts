@@ -158,8 +158,7 @@ function translationError(name: string, plan: ImportPlan, flags: PlanFlags): Com
   )
 
   const remedy =
-    errors.length > 0 &&
-    "change Traefik's configuration: docs/reference/imports.md has the remedies"
+    errors.length > 0 && "change Traefik's configuration: docs/move/traefik.md has the remedies"
   return new CommandError(exitCodes.error, {
     ...text,
     hint: [remedy, text.hint].filter(Boolean).join('; '),

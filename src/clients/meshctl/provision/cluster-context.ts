@@ -68,7 +68,9 @@ export async function createContexts(
     io.out(`For docker, use \`docker -c ${name}\`, or switch with \`docker context use ${name}\`\n`)
   } catch (error) {
     const { what, why = what } = toCommandError(error).text
-    io.err(`warning: docker got no context for the cluster: ${why}; see docs/remote-access.md\n`)
+    io.err(
+      `warning: docker got no context for the cluster: ${why}; see docs/operate/remote-access.md\n`,
+    )
   }
 }
 

@@ -65,7 +65,7 @@ export async function adviseOnFirewalls(
   const tcp = [...new Set([...profilePorts.tcp, ...tcpPorts])]
   const allow = 'ufw allow from $ip to any port'
   const command = `for ip in ${sources.join(' ')}; do ${allow} ${tcp.join()} proto tcp; ${allow} ${profilePorts.udp.join()} proto udp; done`
-  return `on each node and new machine with ufw, run \`${command}\`; docs/firewall.md has the rules for other firewalls`
+  return `on each node and new machine with ufw, run \`${command}\`; docs/hosts.md has the rules for other firewalls`
 }
 
 async function readManagerPorts(client: MeshClient): Promise<ManagerPorts> {

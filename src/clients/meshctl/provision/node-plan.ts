@@ -167,7 +167,8 @@ function requireInstallable(machine: NamedMachine, version: string): void {
   const { name, info, freeBytes } = machine
   if (info !== null && isNewer(info.Mesh.Version, version)) {
     const what = `${name} runs meshd ${info.Mesh.Version}, which is newer than ${version}`
-    const hint = 'use a newer meshctl or --package, or see "Going back" in docs/operations.md'
+    const hint =
+      'use a newer meshctl or --package, or see "Going back" in docs/operate/upgrading.md'
     throw conflictError(what, hint)
   }
   if (machine.architecture === null || (machine.hasDaemon && !machine.hasPackage)) {

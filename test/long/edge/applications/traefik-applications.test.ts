@@ -66,7 +66,7 @@ const unsanitised = await startProxies(
   ['web', 'websecure'].map((name) => `--entryPoints.${name}.http.sanitizePath=false`),
 )
 
-const rows = documentedDifferences('HTTP behind the edge')
+const rows = documentedDifferences('docs/reference/compatibility.md', 'HTTP behind the edge')
 const unusedRows = new Set(rows)
 
 interface Comparison {

@@ -15,7 +15,7 @@ import {
   type Workload,
 } from './setup.ts'
 
-/** The case of each difference under "Deliberate differences" in `docs/reference/edge.md`. */
+/** The case of each difference under "Deliberate differences" in `docs/reference/routes.md`. */
 export const differenceCases = {
   localNames: 'Two stacks define a name differently',
   localBackends: 'Two stacks have a Traefik service of the same name',

@@ -157,7 +157,7 @@ test('the edge serves and refuses what Traefik does, in generated set-ups', asyn
 })
 
 test('the reference lists every difference', async () => {
-  const reference = await readFile('docs/reference/edge.md', 'utf8')
+  const reference = await readFile('docs/reference/routes.md', 'utf8')
   const unlisted = Object.values(differenceCases).filter((it) => !reference.includes(`| ${it} `))
   assert.deepEqual(unlisted, [])
 })

@@ -1,4 +1,4 @@
-// Sends every route of the API as each role, and compares the result with docs/reference/security.md.
+// Sends every route of the API as each role, and compares the result with docs/dev/authorization.md.
 import assert from 'node:assert/strict'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
@@ -149,7 +149,7 @@ const resourceOf = ({ path }: Route): string => /^(?:\/mesh)?\/[^/]+/.exec(path)
 /** Returns the rows of the table whose first heading is `heading`, without padding. */
 function tableOfPage(heading: string): string[][] {
   const page = readFileSync(
-    join(import.meta.dirname, '../../../../docs/reference/security.md'),
+    join(import.meta.dirname, '../../../../docs/dev/authorization.md'),
     'utf8',
   )
   const table = page.split('\n\n').find((block) => block.startsWith(`| ${heading} `)) ?? ''

@@ -223,7 +223,7 @@ test('the refusal of a plugin names the page that replaces it', async () => {
     '--dry-run',
   )
   assert.match(out, /middleware ban: .*docs\/examples\/crowdsec/)
-  assert.match(out, /middleware sso: .*docs\/login\.md/)
+  assert.match(out, /middleware sso: .*docs\/examples\/login/)
 })
 
 test('a refusal by the manager leaves no secret, and a port that a service holds leaves the edge disabled', async () => {

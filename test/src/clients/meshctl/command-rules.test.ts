@@ -1,4 +1,4 @@
-// The three rules of docs/stability.md for names and for consent, over the table of all commands.
+// The three rules of docs/operate/cluster.md for names and for consent, over the table of all commands.
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import { namespaceLabel } from '#model/service.ts'

@@ -1,4 +1,4 @@
-// The rules of docs/contributing.md for the interface as a whole.
+// The rules of docs/dev/contributing.md for the interface as a whole.
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

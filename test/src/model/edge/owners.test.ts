@@ -1,4 +1,4 @@
-// The rules of "Routes of several stacks" in docs/reference/edge.md. `test/fuzz/route-owners.test.ts` varies the order.
+// The rules of "Routes of several stacks" in docs/reference/routes.md. `test/fuzz/route-owners.test.ts` varies the order.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { examineRoutes } from '#api/edge/route-list.ts'

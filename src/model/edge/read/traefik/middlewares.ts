@@ -108,8 +108,8 @@ const unsupportedKinds = ['digestauth', 'grpcweb', 'plugin']
 function pluginRemedyOf(entries: readonly OptionEntry[]): string {
   const mentions = (word: string) => entries.some(([path]) => path.toLowerCase().includes(word))
   if (mentions('crowdsec')) return 'for CrowdSec, see docs/examples/crowdsec'
-  if (mentions('fail2ban')) return 'for fail2ban, see docs/access-log.md'
-  return 'for a login, see docs/login.md'
+  if (mentions('fail2ban')) return 'for fail2ban, see docs/operate/requests.md'
+  return 'for a login, see docs/examples/login'
 }
 
 /**
