@@ -125,10 +125,15 @@ export interface AttachedService {
  * Allocates the virtual IPs of a service that is about to be stored. The leader releases those of
  * networks that it leaves.
  *
+ * @param plannedIds - For a dry run: networks that do not exist yet.
  * @throws ApiError 409 if a network has too few addresses for the service.
  */
-export function attachService(service: ServiceView, view: ClusterView): AttachedService {
-  const { overlayIds } = service.template
+export function attachService(
+  service: ServiceView,
+  view: ClusterView,
+  plannedIds: readonly string[] = [],
+): AttachedService {
+  const overlayIds = service.template.overlayIds.filter((id) => !plannedIds.includes(id))
   const allocator = new Allocator(view.catalog)
   const current = serviceById(view.catalog, service.id)
   const warnings = overlayIds.flatMap((id) => checkCapacity(service, id, allocator, view) ?? [])

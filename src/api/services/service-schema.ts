@@ -120,7 +120,8 @@ const portConfig = z
     })
   }) as unknown as z.ZodType<PortConfig>
 
-const replicas = z.int().min(0).max(100_000)
+/** A number of tasks at one time. Bounded, because 10,000 tasks take each manager about 200 MB. */
+const replicas = z.int().min(0).max(10_000)
 
 const mode = z
   .strictObject({
@@ -129,7 +130,7 @@ const mode = z
     ReplicatedJob: z
       .strictObject({
         MaxConcurrent: replicas.exactOptional(),
-        TotalCompletions: replicas.exactOptional(),
+        TotalCompletions: z.int().min(0).max(100_000).exactOptional(),
       })
       .exactOptional(),
     GlobalJob: z.strictObject({}).exactOptional(),

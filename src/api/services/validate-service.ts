@@ -14,7 +14,7 @@ import { listObjects } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { checkReleaserDraft } from './releaser-update.ts'
 import { draftService, draftUpdate, viewOfDraft } from './service-draft.ts'
-import { serviceSpecSchema } from './service-schema.ts'
+import { serviceSpecSchema, type SubmittedSpec } from './service-schema.ts'
 import { specOfUpdate } from './update-spec.ts'
 
 const requestSchema = z.strictObject({
@@ -56,19 +56,32 @@ export const validateService: ApiHandler<'POST /mesh/services/validate'> = async
   )
   const draftContext = { view, deps: context.deps, freedPorts }
   const update = { caller, submitted: named, plannedNetworks: body.NewNetworks }
-  const draft = old
-    ? draftUpdate(old, (await specOfUpdate(context, view, { ...update, old })).spec, draftContext)
-    : draftService(
-        await resolveServiceNetworks(context, view, named, undefined, body.NewNetworks),
-        draftContext,
-      )
+  const resolved = old
+    ? (await specOfUpdate(context, view, { ...update, old })).spec
+    : await resolveServiceNetworks(context, view, named, undefined, body.NewNetworks)
+
+  // The rules know an overlay network by its id, so the planned ones get ids too.
+  const plannedIds = new Map(body.NewNetworks.map((it) => [it, generateId(context.deps.random)]))
+  const spec = withNetworkIds({ ...resolved, Name: named.Name }, plannedIds)
+  const draft = old ? draftUpdate(old, spec, draftContext) : draftService(spec, draftContext)
   if (scope !== null && old !== undefined) checkReleaserDraft(old, draft)
 
   const service = viewOfDraft(id, draft)
-  attachService(service, view)
+  attachService(service, view, [...plannedIds.values()])
   checkTargets(named.TaskTemplate.ContainerSpec)
   checkPortClaims(service, changed, view)
   sendJson(request, 200, {})
+}
+
+function withNetworkIds<Spec extends SubmittedSpec>(
+  spec: Spec,
+  ids: ReadonlyMap<string, string>,
+): Spec {
+  const Networks = spec.TaskTemplate.Networks?.map((it) => ({
+    ...it,
+    Target: ids.get(it.Target) ?? it.Target,
+  }))
+  return Networks ? { ...spec, TaskTemplate: { ...spec.TaskTemplate, Networks } } : spec
 }
 
 /**
