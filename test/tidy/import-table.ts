@@ -140,6 +140,7 @@ export const pureFolders: readonly string[] = [
 
 /** Packages that pure folders may import: synchronous, with no I/O, clock or randomness. */
 export const purePackages: readonly string[] = [
+  '@exodus/bytes/encoding-lite.js',
   'croner',
   'fastest-levenshtein',
   'immutable',

@@ -49,7 +49,9 @@ function checkJsonLimits(body: Buffer): void {
   throw badRequest(
     `the request body has ${entries} entries, the limit is ${maxJsonEntries}`,
     `${largest.key || 'one list or object'} alone has ${largest.entries}`,
-    largest.key === 'Ports' ? tooManyPortsHint : 'put large data in the image or in a volume',
+    largest.key === 'Ports'
+      ? tooManyPortsHint
+      : 'make that list shorter, or spread it over services',
   )
 }
 

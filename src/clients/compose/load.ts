@@ -1,6 +1,7 @@
 // Reads Compose files into one project: interpolation, `extends`, `include`, merging and profiles.
 import type { Json } from '#mesh/base/json.ts'
-import { finishProject, type ComposeProject, type ReadFile } from './project.ts'
+import { finishProject, type ComposeProject } from './project.ts'
+import { noSuchFile, readTextFile, type ReadFile } from './read-file.ts'
 import {
   fileShape,
   serviceShape,
@@ -18,7 +19,7 @@ import {
 import { readEnvFile } from './syntax/env-file.ts'
 import { interpolate, type VariableLookup } from './syntax/interpolate.ts'
 import { directoryOf, resolvePath } from '#model/formats/posix-path.ts'
-import { parseYaml, type YamlValue } from './syntax/yaml-tree.ts'
+import { parseYaml, type YamlValue } from '#model/formats/yaml-tree.ts'
 
 /** What to load, and the environment in which to load it. */
 export interface LoadOptions {
@@ -48,6 +49,28 @@ export interface LoadOptions {
 export function loadProject(options: LoadOptions, diagnostics: Diagnostics): ComposeProject | null {
   const project = diagnostics.attempt(() => new ProjectLoader(options, diagnostics).load())
   return diagnostics.errors.every((it) => options.isHarmless?.(it)) ? (project ?? null) : null
+}
+
+/** Reads the variables of the env files, by default `.env` in the working directory. They may choose the files. */
+export function readEnvFiles(
+  { env, envFiles, readFile, workingDirectory }: Omit<LoadOptions, 'files'>,
+  diagnostics: Diagnostics,
+): Map<string, string> {
+  const cwd = { directory: workingDirectory, home: env['HOME'] ?? '/' }
+  const scope = {
+    lookup: (name: string) => entryOf(env, name),
+    diagnostics,
+    isSwarmCompatible: false,
+  }
+  const variables = new Map<string, string>()
+  for (const path of (envFiles ?? ['.env']).map((file) => resolvePath(file, cwd))) {
+    if (envFiles === undefined && readFile(path) === noSuchFile) continue
+    diagnostics.attempt(() => {
+      const text = readTextFile(readFile, path, wholeFile(path))
+      readEnvFile({ path, text, syntax: 'compose' }, scope, variables)
+    })
+  }
+  return variables
 }
 
 /**
@@ -142,10 +165,8 @@ class ProjectLoader {
   ): VariableLookup {
     const variables = new Map<string, string>()
     for (const path of files ?? [resolvePath('.env', scope)]) {
-      if (files === undefined && typeof this.#options.readFile(path) === 'string') continue
-      // A malformed `.env` must not stop a file that `docker stack` deploys.
-      const syntax = files === undefined ? 'lenient' : 'compose'
-      readEnvFile({ path, text: this.#read(path, at), syntax }, scope, variables)
+      if (files === undefined && this.#options.readFile(path) === noSuchFile) continue
+      readEnvFile({ path, text: this.#read(path, at), syntax: 'compose' }, scope, variables)
     }
     return (name) => scope.lookup(name) ?? variables.get(name)
   }
@@ -154,7 +175,7 @@ class ProjectLoader {
     const given = this.#options.name ?? scope.lookup('COMPOSE_PROJECT_NAME')
     if (given) return given
     const written = files
-      .flatMap((file) => parseYaml(file, this.#read(file, null), (text) => text))
+      .flatMap((file) => parseYaml(file, this.#read(file, null)))
       .map((document) => (document.kind === 'mapping' ? document.entries.get('name') : undefined))
       .findLast((value) => value !== undefined)
     const name = written?.kind === 'string' ? interpolate(written.text, written.at, scope) : ''
@@ -247,9 +268,7 @@ class ProjectLoader {
     if (++this.#fileReads > maxFileReads) {
       reject(at ?? wholeFile(file), `more than ${maxFileReads} files are included or extended`)
     }
-    const content = this.#options.readFile(file)
-    if (typeof content !== 'string') return new TextDecoder().decode(content)
-    reject(at ?? wholeFile(file), `cannot read ${at === null ? 'the file' : file}: ${content}`)
+    return readTextFile(this.#options.readFile, file, at ?? wholeFile(file))
   }
 }
 

@@ -1,5 +1,6 @@
 // The project: the merged files after profiles and env files are applied, and its printed form.
 import type { Json, JsonObject } from '#mesh/base/json.ts'
+import { noSuchFile, readTextFile, type ReadFile } from './read-file.ts'
 import {
   fileShape,
   type ComposeFile,
@@ -9,12 +10,9 @@ import {
   type ComposeVolume,
 } from './schema/compose-file.ts'
 import { entryOf, positionOf, warnOfIgnoredKeys, type FileScope } from './schema/shape.ts'
-import { reject, type Diagnostics, type SourcePosition } from './syntax/diagnostics.ts'
+import type { Diagnostics, SourcePosition } from './syntax/diagnostics.ts'
 import type { VariableLookup } from './syntax/interpolate.ts'
 import { readEnvFile, type EnvFileSyntax } from './syntax/env-file.ts'
-
-/** Returns the content of a file by its absolute path, or the reason why it cannot be read. */
-export type ReadFile = (path: string) => Uint8Array | string
 
 /** Top-level entries by their key, each with the name that it has in the cluster. */
 type Named<T> = Readonly<Record<string, T & { readonly name: string }>>
@@ -146,15 +144,13 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
     at: SourcePosition,
   ) =>
     context.scope.diagnostics.attempt(() => {
-      const content = context.readFile(path)
-      if (typeof content === 'string') reject(at, `cannot read ${path}: ${content}`)
-      readEnvFile({ path, text: new TextDecoder().decode(content), syntax }, scope, into)
+      readEnvFile({ path, text: readTextFile(context.readFile, path, at), syntax }, scope, into)
     })
 
   const variables = new Map<string, string>()
   for (const file of envFiles) {
     const { path = '', required = true, format } = file
-    if (required || typeof context.readFile(path) !== 'string') {
+    if (required || context.readFile(path) !== noSuchFile) {
       read(variables, path, format || 'service', positionOf(file))
     }
   }

@@ -3,6 +3,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import { errorMessage, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import { closestMatch } from '#model/formats/did-you-mean.ts'
+import type { YamlValue } from '#model/formats/yaml-tree.ts'
 import {
   defaultConfigFile,
   explicitSettings,
@@ -34,7 +35,7 @@ export async function readConfigFile(
   const path = configPathOf(sources, defaultPath)
   if (path === null) return {}
   try {
-    return await parseConfigFile(await readFile(path, 'utf8'))
+    return await parseConfigFile(path, await readFile(path))
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
     const isDefault = explicitSettings(sources)['config'] === undefined
@@ -71,21 +72,9 @@ export async function addConfigFile(sources: ConfigSources): Promise<ConfigSourc
  *
  * @throws Error with a message that quotes no value, because a value may be a join token.
  */
-async function parseConfigFile(text: string): Promise<Record<string, unknown>> {
-  const { parseDocument } = await import('yaml')
-  // In the failsafe schema every scalar is a string, as on a command line.
-  const document = parseDocument(text, { schema: 'failsafe' })
-  const [error] = document.errors
-  if (error !== undefined) {
-    throw new Error(`line ${error.linePos?.[0].line} is not valid YAML (${error.code})`)
-  }
-  const content: unknown = document.toJS() || {}
-  if (typeof content !== 'object' || Array.isArray(content)) {
-    throw new Error('it must have lines such as "log-level: debug"')
-  }
-
+async function parseConfigFile(path: string, bytes: Uint8Array): Promise<Record<string, unknown>> {
   const values: Record<string, unknown> = {}
-  for (const [key, value] of Object.entries(content as Record<string, unknown>)) {
+  for (const [key, written] of await entriesOf(path, bytes)) {
     const name = namesByKey.get(key)
     if (name === undefined) {
       const closest = closestMatch(key, [...namesByKey.keys()])
@@ -94,10 +83,37 @@ async function parseConfigFile(text: string): Promise<Record<string, unknown>> {
     if (flagOnlyNames.includes(name)) {
       throw new Error(`${key} applies to one start only; use the flag --${key}`)
     }
-    if (value === '' || value === null) continue
+    const value = asWritten(written)
+    if (value === '') continue
     values[name] = name === 'label' ? [value].flat() : value
     const problem = findSettingProblem(name, values[name])
     if (problem !== null) throw new Error(`${key}: ${problem}`)
   }
   return values
+}
+
+async function entriesOf(path: string, bytes: Uint8Array): Promise<[string, YamlValue][]> {
+  // The readers are loaded on demand, because most nodes have no file.
+  const { decodeText, notText } = await import('#model/formats/text-file.ts')
+  const { InvalidYamlError, parseYaml } = await import('#model/formats/yaml-tree.ts')
+  const text = decodeText(bytes)
+  if (text === null) throw new Error(notText)
+
+  try {
+    return parseYaml(path, text).flatMap((document) => {
+      if (document.kind === 'mapping') return [...document.entries]
+      if (document.kind === 'null') return []
+      throw new Error('it must have lines such as "log-level: debug"')
+    })
+  } catch (error) {
+    if (!(error instanceof InvalidYamlError)) throw error
+    throw new Error(`line ${error.at.line}: ${error.message}`, { cause: error })
+  }
+}
+
+/** Returns a value with every scalar as a string, as on a command line. */
+function asWritten(value: YamlValue): unknown {
+  if (value.kind === 'list') return value.items.map(asWritten)
+  if (value.kind !== 'mapping') return value.source
+  return Object.fromEntries([...value.entries].map(([key, it]) => [key, asWritten(it)]))
 }

@@ -140,6 +140,8 @@ function entriesOf(text: string): (readonly [string, string])[] {
   if (id !== undefined && secret !== undefined) {
     return Object.entries({ accessKey: id, secretKey: secret })
   }
-  const lines = text.matchAll(/^[ \t]*(?:export +)?(\w+) *[=:] *(["']?)(\S*?)\2[ \t\r]*$/gm)
+  const lines = text.matchAll(
+    /^[ \t]*(?:export +)?(\w+) *[=:] *(["']?)(\S*?)\2(?:[ \t]+#.*)?[ \t\r]*$/gm,
+  )
   return [...lines].map(([, key = '', , value = '']) => [key, value])
 }

@@ -4,7 +4,7 @@ import type { Json } from '#mesh/base/json.ts'
 import { formatDuration, parseByteSize, parseGoDuration } from '#model/formats/units.ts'
 import { reject } from '../syntax/diagnostics.ts'
 import { resolvePath } from '#model/formats/posix-path.ts'
-import type { YamlScalar, YamlValue } from '../syntax/yaml-tree.ts'
+import type { YamlScalar, YamlValue } from '#model/formats/yaml-tree.ts'
 import { dictionary, keepingZero, listOf, type FullShape, type Shape } from './shape.ts'
 
 /**

@@ -5,7 +5,7 @@ import { nearMatch } from '#model/formats/did-you-mean.ts'
 import { reject, type Diagnostics, type SourcePosition } from '../syntax/diagnostics.ts'
 import type { VariableScope } from '../syntax/interpolate.ts'
 import type { PathBase } from '#model/formats/posix-path.ts'
-import type { TaggedPosition, YamlValue } from '../syntax/yaml-tree.ts'
+import type { TaggedPosition, YamlValue } from '#model/formats/yaml-tree.ts'
 
 /** The context of the file that is being read. */
 export type FileScope = VariableScope & PathBase

@@ -4,7 +4,7 @@ import { canonicalIp } from '#mesh/base/ip-address.ts'
 import { cleanPath, resolvePath } from '#model/formats/posix-path.ts'
 import { splitShellWords } from '#model/formats/shell-words.ts'
 import { reject, type SourcePosition } from '../syntax/diagnostics.ts'
-import type { YamlValue } from '../syntax/yaml-tree.ts'
+import type { YamlValue } from '#model/formats/yaml-tree.ts'
 import {
   anything,
   byteSize,

@@ -2,7 +2,8 @@
 // bypass its VPN, or start without its migration. `docker stack` drops them all.
 import type { Json } from '#mesh/base/json.ts'
 import { predefinedNetworks } from '#model/network.ts'
-import type { ComposeProject, ReadFile } from '../project.ts'
+import type { ComposeProject } from '../project.ts'
+import { readTextFile, type ReadFile } from '../read-file.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { isEmpty, positionOf } from '../schema/shape.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
@@ -90,8 +91,8 @@ export function withIsolation(
  */
 function asJob(name: string, service: ComposeService, readFile: ReadFile): string {
   const steps = [service.pre_start].flat() as ({ image?: string; command?: Json } | null)[]
-  const content = readFile(positionOf(service, 'pre_start').file)
-  const text = typeof content === 'string' ? '' : new TextDecoder().decode(content)
+  const position = positionOf(service, 'pre_start')
+  const text = readTextFile(readFile, position.file, position)
   const jobOf = (at: number): string => `${name}-init${steps.length > 1 ? at + 1 : ''}`
   const waitFor = (at: number): string =>
     `depends_on: {${jobOf(at)}: {condition: service_completed_successfully}}`

@@ -12,7 +12,8 @@ import type { DeviceRequest } from '#model/labels/container-options.ts'
 import { addressLabels, containerLabels, splitSecurityOptions } from '#model/labels/write-labels.ts'
 import { predefinedNetworks } from '#model/network.ts'
 import { imageLabel } from '#model/service.ts'
-import { networkKeysOf, type ComposeProject, type ReadFile } from '../project.ts'
+import { networkKeysOf, type ComposeProject } from '../project.ts'
+import { readTextFile, type ReadFile } from '../read-file.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { portsInRange } from '../schema/short-forms.ts'
@@ -284,9 +285,8 @@ function toContainerOptions(
   const options = (service.security_opt ?? []).map((option) => {
     const [, file] = /^seccomp[=:](?!unconfined$|builtin$|\{)(.*)$/.exec(option) ?? []
     if (file === undefined) return option
-    const content = readFile(resolvePath(file, { directory: project.directory, home: '/' }))
-    if (typeof content !== 'string') return `seccomp=${new TextDecoder().decode(content)}`
-    reject(positionOf(service, 'security_opt'), `cannot read ${file}: ${content}`)
+    const path = resolvePath(file, { directory: project.directory, home: '/' })
+    return `seccomp=${readTextFile(readFile, path, positionOf(service, 'security_opt'))}`
   })
   const { privileges, rest } = splitSecurityOptions(options)
 

@@ -1,14 +1,7 @@
 // Errors and warnings about Compose files, with their position.
+import { InvalidYamlError, type SourcePosition } from '#model/formats/yaml-tree.ts'
 
-/** Where a value was written. */
-export interface SourcePosition {
-  /** An absolute path, or `-` for standard input. */
-  readonly file: string
-  /** The line number, from 1. 0 means the whole file. */
-  readonly line: number
-  /** The path of the key, such as `services.web.ports[0]`. Empty if there is none. */
-  readonly key: string
-}
+export type { SourcePosition }
 
 /** An error or a warning. It never quotes the value of a variable, which may be a password. */
 export interface Diagnostic extends SourcePosition {
@@ -78,7 +71,7 @@ export class Diagnostics {
     try {
       return read()
     } catch (error) {
-      if (!(error instanceof InvalidValueError)) throw error
+      if (!(error instanceof InvalidValueError || error instanceof InvalidYamlError)) throw error
       this.error(error.at, error.message)
       return undefined
     }

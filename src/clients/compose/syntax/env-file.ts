@@ -5,10 +5,10 @@ import { substitute, type VariableScope } from './interpolate.ts'
 
 /**
  * How an env file is parsed. `raw` takes every value as written. `compose` has quotes, comments and
- * variables. `lenient` is the same, but skips a malformed line with a warning. `service` is for an
+ * variables. `service` is for an
  * `env_file` without a format, which both tools read: it warns where they differ.
  */
-export type EnvFileSyntax = 'raw' | 'compose' | 'lenient' | 'service'
+export type EnvFileSyntax = 'raw' | 'compose' | 'service'
 
 interface Assignment {
   readonly name: string
@@ -29,7 +29,7 @@ export function readEnvFile(
   variables: Map<string, string>,
 ): void {
   const lookup = (name: string) => scope.lookup(name) ?? variables.get(name)
-  const lines = text.replace(/^\uFEFF/, '').split(/\r?\n/)
+  const lines = text.split('\n')
   for (let index = 0; index < lines.length;) {
     const line = (lines[index] ?? '').trimStart()
     if (line === '' || line.startsWith('#')) {
@@ -51,15 +51,6 @@ function readAssignment(
 ): Assignment {
   const raw = readRaw(lines[0] ?? '', scope)
   if (syntax === 'raw') return raw ?? reject(at, 'expected NAME=value')
-
-  if (syntax === 'lenient') {
-    const diagnostics = new Diagnostics()
-    const entry = diagnostics.attempt(() => readQuoted(lines, at, scope))
-    for (const error of diagnostics.errors) {
-      scope.diagnostics.warn(error, `${error.message}; the line is skipped`)
-    }
-    return entry ?? { name: '', value: undefined, lineCount: 1 }
-  }
 
   if (syntax === 'compose' || raw === null) return readQuoted(lines, at, scope)
   if (scope.isSwarmCompatible) return raw
@@ -125,5 +116,12 @@ const escapes: Readonly<Record<string, string>> = {
   '\\': '\\',
 }
 
+/** Decodes the escapes of a value in double quotes. `\0101` is the octal form of `A`. */
 const unescape = (text: string): string =>
-  text.replace(/\\(.)/gs, (all, character: string) => escapes[character] ?? all)
+  text.replace(
+    /\\(?:0([0-3][0-7]{2})|(.))/gs,
+    (all, octal: string | undefined, character: string) =>
+      octal === undefined
+        ? (escapes[character] ?? all)
+        : String.fromCodePoint(Number.parseInt(octal, 8)),
+  )

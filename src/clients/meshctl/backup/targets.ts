@@ -5,7 +5,8 @@ import type { AddedBackupTarget, SkippedMount } from '#model/responses/backups.t
 import { formatTable } from '../output/format.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { usageError } from '../session/command-error.ts'
-import { confirm, forEachItem, printWarnings, readText, type Session } from '../session/session.ts'
+import { readText } from '../session/read-text.ts'
+import { confirm, forEachItem, printWarnings, type Session } from '../session/session.ts'
 
 interface TargetFlags {
   readonly secret?: string

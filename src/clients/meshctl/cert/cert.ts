@@ -5,12 +5,12 @@ import { humanDuration } from '#model/formats/units.ts'
 import { CommandError, exitCodes, toCommandError, usageError } from '../session/command-error.ts'
 import { shortId } from '../output/format.ts'
 import { printListing, printObjects, type ListingOptions } from '../output/listing.ts'
+import { readText } from '../session/read-text.ts'
 import {
   confirm,
   forEachItem,
   inspectEach,
   printWarnings,
-  readText,
   removeEach,
   type Session,
 } from '../session/session.ts'

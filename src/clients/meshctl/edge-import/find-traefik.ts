@@ -27,7 +27,7 @@ import {
 } from '../session/command-error.ts'
 import { readCredentials } from '../session/connection.ts'
 import type { CliIo, Session } from '../session/session.ts'
-import { openProjectFiles } from '../stack/project-files.ts'
+import { ProjectFiles } from '../stack/project-files.ts'
 import {
   containerFiles,
   mountedFiles,
@@ -396,7 +396,7 @@ export async function loadComposeFiles(
 ): Promise<{ project: ComposeProject; warnings: readonly Diagnostic[] }> {
   const diagnostics = new Diagnostics({ omitsDifferences: true })
   const envFiles = io.env['COMPOSE_ENV_FILES']?.split(',')
-  const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
+  const readFile = await new ProjectFiles().open(io, { files, envFiles }, diagnostics)
   const options = {
     files,
     envFiles,

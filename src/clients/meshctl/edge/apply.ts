@@ -5,7 +5,8 @@ import { watcherHeartbeatMs } from '#model/edge/settings.ts'
 import { ClientError, refusalOf } from '../../api-client/client-error.ts'
 import { checkChange } from '../access/check.ts'
 import { formatError, toCommandError, usageError } from '../session/command-error.ts'
-import { printWarnings, readText, type Session } from '../session/session.ts'
+import { readText } from '../session/read-text.ts'
+import { printWarnings, type Session } from '../session/session.ts'
 import { localFiles, mountedFiles, type ConfigFiles } from './config-files.ts'
 import {
   isDynamicFile,

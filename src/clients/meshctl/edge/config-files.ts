@@ -2,11 +2,12 @@
 import { readdir, readFile, readlink, stat } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { Readable } from 'node:stream'
-import { text } from 'node:stream/consumers'
+import { buffer } from 'node:stream/consumers'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import type { HttpClient } from '../../api-client/http-client.ts'
+import { textOfFile } from '../session/read-text.ts'
 import { fileError, toCommandError, usageError } from '../session/command-error.ts'
 
 /**
@@ -38,11 +39,13 @@ async function unlessMissing<T>(path: string, read: () => Promise<T>): Promise<T
 
 /** The files of this machine. */
 export const localFiles: ConfigFiles = {
-  read: (path) =>
-    unlessMissing(path, async () => {
+  async read(path) {
+    const bytes = await unlessMissing(path, async () => {
       if ((await stat(path)).size > maxBytes) throw new Error('it is larger than 32 MiB')
-      return readFile(path, 'utf8')
-    }),
+      return readFile(path)
+    })
+    return bytes && textOfFile(path, bytes)
+  },
   list: (folder) =>
     unlessMissing(folder, async () => {
       const folders = ['']
@@ -121,7 +124,7 @@ interface ArchiveEntry {
   readonly name: string
   readonly type: unknown
   readonly link: string
-  readonly content: string
+  readonly content: Uint8Array
 }
 
 /** The files of a container, also of a stopped one, as `docker cp` reads them. */
@@ -145,7 +148,7 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
     const entries: ArchiveEntry[] = []
     for await (const entry of Readable.from([bytes]).pipe((await import('tar-stream')).extract())) {
       const { name, type, linkname } = entry.header
-      entries.push({ name, type, link: linkname ?? '', content: await text(entry) })
+      entries.push({ name, type, link: linkname ?? '', content: await buffer(entry) })
     }
 
     const [first] = entries
@@ -158,7 +161,7 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
   return {
     async read(path) {
       const [first] = (await fetch(path)) ?? []
-      const content = first?.type === 'file' ? first.content : null
+      const content = first?.type === 'file' ? textOfFile(path, first.content) : null
       if (content || (content === null && !path.startsWith('/run/secrets/'))) return content
       const seen = await readThroughProcess(engine, id, path).catch(() => null)
       if (seen !== null || !path.startsWith('/run/secrets/')) return seen ?? content
@@ -208,8 +211,11 @@ export async function readTraefikProcess(
   const main = await localPidOf(engine, id)
   const pids = main === null ? [] : [String(main)]
   for (const pid of pids) {
-    const read = async (file: string, separator = '\0'): Promise<string[]> =>
-      ((await localFiles.read(`/proc/${pid}/${file}`)) ?? '').split(separator).slice(0, -1)
+    const read = async (file: string, separator = '\0'): Promise<string[]> => {
+      const path = `/proc/${pid}/${file}`
+      const content = await unlessMissing(path, () => readFile(path, 'utf8'))
+      return (content ?? '').split(separator).slice(0, -1)
+    }
     const args = await read('cmdline')
     if (posix.basename(args[0] ?? '') === 'traefik') {
       return { args, env: keyValueMap(await read('environ')) }

@@ -50,24 +50,41 @@ export interface DynamicContent {
  * @throws CommandError (usage) if the text is malformed.
  */
 export async function parseConfig(file: string, content: string): Promise<JsonObject> {
-  // The parsers are loaded on demand, so that other commands do not pay for them.
-  let document: unknown
-  try {
-    if (/\.toml$/i.test(file)) document = (await import('smol-toml')).parse(content)
-    else {
-      const [first] = (await import('yaml')).parseAllDocuments(content, { merge: true })
-      if (first?.errors[0] !== undefined) throw first.errors[0]
-      document = first?.toJS() ?? {}
-    }
-    document = JSON.parse(JSON.stringify(document))
-  } catch (error) {
-    throw fileError(`cannot parse ${file}`, error)
-  }
+  const document = await (/\.toml$/i.test(file) ? readToml : readYaml)(file, content)
   if (isJsonObject(document)) return document
   throw usageError(
     `${file} is not in Traefik's file format`,
     'begin it with a section such as http:',
   )
+}
+
+// The parsers are loaded on demand, so that other commands do not pay for them. Their errors name
+// only the line, because its neighbours may hold a password's hash.
+const parseError = (file: string, line: number, message: string): CommandError =>
+  fileError(`cannot parse ${file}`, `line ${line}: ${message}`)
+
+async function readYaml(file: string, content: string): Promise<Json> {
+  const { InvalidYamlError, parseYaml, yamlToJson } = await import('#model/formats/yaml-tree.ts')
+  try {
+    const [first] = parseYaml(file, content)
+    return (first && yamlToJson(first)) ?? {}
+  } catch (error) {
+    throw error instanceof InvalidYamlError ? parseError(file, error.at.line, error.message) : error
+  }
+}
+
+async function readToml(file: string, content: string): Promise<Json> {
+  const { parse, TomlError } = await import('smol-toml')
+  try {
+    const document = parse(content, { integersAsBigInt: 'asNeeded' })
+    const text = JSON.stringify(document, (_key, it: unknown) =>
+      typeof it === 'bigint' ? String(it) : it,
+    )
+    return JSON.parse(text) as Json
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error
+    throw parseError(file, error.line, error.message.split('\n')[0] ?? '')
+  }
 }
 
 const maxFiles = 1000

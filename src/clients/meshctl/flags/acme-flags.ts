@@ -10,7 +10,7 @@ import { splitKeyValue } from '#model/formats/key-value.ts'
 import { usageError } from '../session/command-error.ts'
 import { booleanOptions, repeatedOption, valueOption, type FlagValues } from './flag-values.ts'
 import { isUnset, oneOf, parseDurationNs } from './value-parsers.ts'
-import { readText } from '../session/session.ts'
+import { readText } from '../session/read-text.ts'
 
 /** The keys of `--acme-dns-opt`, each with the form of its value and its help. */
 export const acmeDnsKeys = {

@@ -1,5 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { invalidValue, fileError } from '../session/command-error.ts'
+import { textOfFile } from '../session/read-text.ts'
 import { containerPath, listFlag, valueAt, withValue, type FlagSpec } from './flag-specs.ts'
 import { repeatedOption, type FlagValues } from './flag-values.ts'
 
@@ -69,10 +70,9 @@ const nameOf = (entry: string): string => entry.split('=', 1)[0] ?? entry
 /** Reads a Docker env file: one entry per line, `#` comments, and no quoting or expansion. */
 function readEnvFile(path: string): string[] {
   try {
-    return readFileSync(path, 'utf8')
-      .replace(/^\uFEFF/, '')
+    return textOfFile(path, readFileSync(path))
       .split('\n')
-      .map((line) => line.trimStart().replace(/\r$/, ''))
+      .map((line) => line.trimStart())
       .filter((line) => line !== '' && !line.startsWith('#'))
   } catch (error) {
     throw fileError(`cannot read --env-file ${path}`, error)

@@ -4,13 +4,8 @@ import { receiverNamePattern, type MessageFormat } from '#model/notify/receiver.
 import { humanDuration } from '#model/formats/units.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
-import {
-  forEachItem,
-  printWarnings,
-  readText,
-  removeEach,
-  type Session,
-} from '../session/session.ts'
+import { readText } from '../session/read-text.ts'
+import { forEachItem, printWarnings, removeEach, type Session } from '../session/session.ts'
 
 interface ReceiverFlags {
   readonly name?: string

@@ -1,6 +1,4 @@
 import type { Readable, Writable } from 'node:stream'
-import { readFile } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
 import { isNotFound } from '../../api-client/client-error.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { ApiNode, WriteResult } from '#model/responses/objects.ts'
@@ -8,7 +6,6 @@ import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import {
   CommandError,
   exitCodes,
-  fileError,
   formatError,
   invalidValue,
   toCommandError,
@@ -103,16 +100,6 @@ export async function inspectEach<T>(
     await print(found)
   }
 }
-
-/**
- * Reads a file that the operator has named. With `io`, the name `-` means standard input.
- *
- * @throws CommandError (usage) if it cannot be read.
- */
-export const readText = (file: string, io?: CliIo): Promise<string> =>
-  (io && file === '-' ? text(io.input()) : readFile(file, 'utf8')).catch((error: unknown) => {
-    throw fileError(`cannot read ${file}`, error)
-  })
 
 /** Asks the operator a yes-or-no question, and returns whether the answer is yes. */
 export const isConfirmed = async ({ io }: Pick<Session, 'io'>, prompt: string): Promise<boolean> =>

@@ -7,7 +7,7 @@ import { booleanOptions, repeatedOption, valueOption } from '../flags/flag-value
 export const fileOptions: readonly Option[] = [
   repeatedOption(
     '-c, --compose-file <file>',
-    'Compose file, or - for standard input; later files override earlier ones (default compose.yaml)',
+    'Compose file, or - for standard input; later files override earlier ones (default $COMPOSE_FILE, or compose.yaml)',
   ),
   repeatedOption('--env-file <file>', 'Read variables from this file instead of .env'),
   repeatedOption('--profile <name>', 'Include the services of this profile'),

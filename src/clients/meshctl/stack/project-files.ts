@@ -4,7 +4,7 @@ import { dirname, resolve } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import type { LoadOptions } from '../../compose/load.ts'
-import type { ReadFile } from '../../compose/project.ts'
+import { noSuchFile, type ReadFile } from '../../compose/read-file.ts'
 import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import { toCommandError } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
@@ -15,33 +15,37 @@ const tooLarge = 'it is larger than 16 MiB'
 /** The paths that the operator gave on the command line. `-` is standard input. */
 type NamedFiles = Pick<LoadOptions, 'files' | 'envFiles'>
 
-/**
- * Returns the function that reads a stack's local files during one command. It reads each file
- * once, because a pipe allows no more.
- */
-export async function openProjectFiles(
-  io: CliIo,
-  { files, envFiles = [] }: NamedFiles,
-  diagnostics: Diagnostics,
-): Promise<ReadFile> {
-  const contents = new Map<string, Uint8Array | string>()
-  if (files.includes('-')) {
-    contents.set('-', (await readAtMost(io.input(), maxFileBytes)) ?? tooLarge)
-  }
-  const named = [...files, ...envFiles].map(realPathOf)
-  const folders = files.map(projectFolderOf)
-  const isOutside = (real: string): boolean =>
-    !named.includes(real) && !folders.some((folder) => real.startsWith(folder))
-  return (path) =>
-    contents.getOrInsertComputed(path, () => {
-      const content = readBounded(path)
+/** The local files of a stack during one command. Each is read once, because a pipe allows no more. */
+export class ProjectFiles {
+  readonly #contents = new Map<string, Uint8Array | string>()
+
+  /** Reads a file that the operator has chosen. */
+  readonly read: ReadFile = (path) => this.#contents.getOrInsertComputed(path, readBounded)
+
+  /** Returns the function that reads a project's files, and warns of those outside its folder. */
+  async open(
+    io: CliIo,
+    { files, envFiles = [] }: NamedFiles,
+    diagnostics: Diagnostics,
+  ): Promise<ReadFile> {
+    if (files.includes('-')) {
+      this.#contents.set('-', (await readAtMost(io.input(), maxFileBytes)) ?? tooLarge)
+    }
+    const named = [...files, ...envFiles].map(realPathOf)
+    const folders = files.map(projectFolderOf)
+    const isOutside = (real: string): boolean =>
+      !named.includes(real) && !folders.some((folder) => real.startsWith(folder))
+
+    return (path) => {
+      const content = this.read(path)
       const real = realPathOf(path)
-      if (content.length > 0 && typeof content !== 'string' && isOutside(real)) {
+      if (content.length > 0 && typeof content !== 'string' && path !== '-' && isOutside(real)) {
         const message = "the stack reads this file, which is outside the project's folder"
         diagnostics.warn({ file: real, line: 0, key: '' }, message)
       }
       return content
-    })
+    }
+  }
 }
 
 /**
@@ -75,6 +79,8 @@ function readBounded(path: string): Uint8Array | string {
     }
     return tooLarge
   } catch (error) {
+    const { code = '' } = error as NodeJS.ErrnoException
+    if (['ENOENT', 'ENOTDIR', 'EISDIR'].includes(code)) return noSuchFile
     return toCommandError(error).message.replace(/^E[A-Z]+: ([^,]*).*/s, '$1')
   }
 }

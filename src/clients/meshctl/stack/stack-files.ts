@@ -4,7 +4,8 @@ import { stringify } from 'yaml'
 import { deployNumberOf } from '#model/deploy-mark.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { loadProject } from '../../compose/load.ts'
-import { printProject, type ComposeProject, type ReadFile } from '../../compose/project.ts'
+import { printProject, type ComposeProject } from '../../compose/project.ts'
+import type { ReadFile } from '../../compose/read-file.ts'
 import { toBuilds, type ImageBuild } from '../../compose/stack/builds.ts'
 import { toStack, type Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
@@ -12,7 +13,8 @@ import { CommandError, exitCodes, usageError } from '../session/command-error.ts
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
 import type { CliIo, Session } from '../session/session.ts'
-import { openProjectFiles } from './project-files.ts'
+import { chooseFiles } from './choose-files.ts'
+import { ProjectFiles } from './project-files.ts'
 
 /** `stack config`: prints the merged and interpolated Compose files. It needs no daemon. */
 export async function showConfig(
@@ -23,7 +25,11 @@ export async function showConfig(
   const flags = new FlagValues(options, io.env)
   const format = oneOf('--format', flags.text('format') ?? 'yaml', ['yaml', 'json'])
   const diagnostics = diagnosticsFor(flags)
-  const project = orFail(io, diagnostics, (await load(io, name, flags, diagnostics)).project)
+  const project = orFail(
+    io,
+    diagnostics,
+    (await load(io, 'config', name, flags, diagnostics)).project,
+  )
   const model = printProject(project, { escapes: flags.isOn('skip-interpolation') !== true })
   io.out(format === 'json' ? `${JSON.stringify(model, null, 2)}\n` : toYaml(model))
 }
@@ -46,7 +52,7 @@ export async function loadStack(
   flags: FlagValues,
 ): Promise<Stack & { readonly builds: readonly ImageBuild[] }> {
   const diagnostics = diagnosticsFor(flags)
-  const { project, readFile } = await load(io, name, flags, diagnostics, { builds: true })
+  const { project, readFile } = await load(io, 'deploy', name, flags, diagnostics)
   const builds = project && flags.isOn('build') === true ? toBuilds(project, diagnostics) : []
   const stack = project && toStack({ project, diagnostics, readFile })
 
@@ -67,21 +73,31 @@ async function isFromDocker(client: Session['client'], { name }: Stack): Promise
 const diagnosticsFor = (flags: FlagValues): Diagnostics =>
   new Diagnostics({ omitsDifferences: flags.has('compat') })
 
-const defaultFiles = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml']
-
 async function load(
   io: CliIo,
+  command: 'config' | 'deploy',
   name: string | undefined,
   flags: FlagValues,
   diagnostics: Diagnostics,
-  { builds = false } = {},
 ): Promise<{ project: ComposeProject | null; readFile: ReadFile }> {
   if (name?.trim() === '') throw usageError('the name of the stack is empty')
-  const given = flags.texts('compose-file')?.flatMap((list) => list.split(','))
-  const files = given ?? defaultFiles.filter((file) => existsSync(file)).slice(0, 1)
-  if (files.length === 0) {
-    throw usageError('there is no compose.yaml in this folder', 'name a file with -c')
+  const compat = oneOf('--compat', flags.text('compat') ?? 'compose', ['compose', 'swarm'])
+  const envFiles = flags.texts('env-file')
+  const options = {
+    name,
+    workingDirectory: process.cwd(),
+    envFiles,
+    profiles: flags.texts('profile'),
+    isSwarmCompatible: compat === 'swarm',
+    builds: command === 'deploy',
+    skipsInterpolation: flags.isOn('skip-interpolation') === true,
   }
+
+  const local = new ProjectFiles()
+  const given = flags.texts('compose-file')?.flatMap((list) => list.split(','))
+  const { files, env } = given
+    ? { files: given, env: io.env }
+    : chooseFiles({ ...options, command, env: io.env, readFile: local.read }, diagnostics)
   for (const file of files.filter((it) => !existsSync(it))) {
     const meant = ['.yaml', '.yml']
       .map((ending) => file.replace(/(?:\.ya?ml)?$/, ending))
@@ -89,22 +105,8 @@ async function load(
     if (meant !== undefined) throw usageError(`there is no file ${file}`, `did you mean ${meant}?`)
   }
 
-  const envFiles = flags.texts('env-file')
-  const readFile = await openProjectFiles(io, { files, envFiles }, diagnostics)
-  const compat = oneOf('--compat', flags.text('compat') ?? 'compose', ['compose', 'swarm'])
-  const options = {
-    name,
-    files,
-    workingDirectory: process.cwd(),
-    env: io.env,
-    readFile,
-    envFiles,
-    profiles: flags.texts('profile'),
-    isSwarmCompatible: compat === 'swarm',
-    builds,
-    skipsInterpolation: flags.isOn('skip-interpolation') === true,
-  }
-  return { project: loadProject(options, diagnostics), readFile }
+  const readFile = await local.open(io, { files, envFiles }, diagnostics)
+  return { project: loadProject({ ...options, files, env, readFile }, diagnostics), readFile }
 }
 
 const maxErrors = 20

@@ -6,6 +6,7 @@ import { isJsonObject, type Json, type JsonObject } from '#mesh/base/json.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import { parseConfig } from '../edge/dynamic-files.ts'
+import { textOfFile } from '../session/read-text.ts'
 import { configCopyPrefix, type ConfigSwap } from '../swarm/import-mark.ts'
 import type { SwarmClient } from './swarm.ts'
 
@@ -39,7 +40,10 @@ export async function copyConfig(
   { config, path }: { readonly config: ApiData; readonly path: string },
   options: ReadonlyMap<string, Json>,
 ): Promise<ConfigSwap> {
-  let document = await parseConfig(path, Buffer.from(config.Spec.Data ?? '', 'base64').toString())
+  let document = await parseConfig(
+    path,
+    textOfFile(path, Buffer.from(config.Spec.Data ?? '', 'base64')),
+  )
   for (const [option, value] of options) document = withOption(document, option.split('.'), value)
   // JSON is valid YAML.
   const content = /\.toml$/i.test(path)

@@ -11,7 +11,8 @@ import {
   parsePairs,
   splitCsv,
 } from '../flags/value-parsers.ts'
-import { printWarnings, readText, type Session } from '../session/session.ts'
+import { readText } from '../session/read-text.ts'
+import { printWarnings, type Session } from '../session/session.ts'
 import { parseSwitch } from '../flags/cluster-flags.ts'
 
 type Spec = ApiSwarm['Spec']

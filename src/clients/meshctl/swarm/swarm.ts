@@ -10,7 +10,8 @@ import {
   usageError,
 } from '../session/command-error.ts'
 import { pollUntil } from '../rollout/wait.ts'
-import { printWarnings, readText, type Session } from '../session/session.ts'
+import { readText } from '../session/read-text.ts'
+import { printWarnings, type Session } from '../session/session.ts'
 import {
   applySpecFlags,
   describeUnlockKey,

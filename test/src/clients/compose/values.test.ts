@@ -67,7 +67,7 @@ describe('YAML', () => {
       read('<<: {}\n<<: {}').errors(),
       /^1\.yml:5: invalid YAML: this key is already set/,
     )
-    assertMessages(read('x-a: &a [*a]').errors(), /nested too deeply/)
+    assertMessages(read('x-a: &a [*a]').errors(), /nested more than 64 levels deep/)
     assertMessages(read('user: *gone').errors(), /^1\.yml:4: .*&gone is not defined/)
     assertMessages(read('dns: [a\nuser: b').errors(), /^1\.yml:5: invalid YAML/)
     assertMessages(load('').errors(), /^1\.yml: no services/)

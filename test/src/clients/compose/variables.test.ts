@@ -62,11 +62,11 @@ describe('interpolation', () => {
   })
 
   test('.env is that of the first file, below the shell, and is not read for docker stack', () => {
-    const others = { '.env': 'A=file\nB=file\nnot a line\n', 'other.env': 'A=other' }
+    const others = { '.env': 'A=file\nB=file\n', 'other.env': 'A=other' }
     const options = { others, env: { B: 'shell' } }
     const loaded = readValue('$A $B', options)
     assert.equal(serviceOf(loaded)['user'], 'file shell')
-    assertMessages(loaded.warnings(), /^\.env: .*does not read/, /^\.env:3: .*skipped/)
+    assertMessages(loaded.warnings(), /^\.env: .*does not read/)
     assert.equal(serviceOf(readValue('$A $B', { ...options, ...swarm }))['user'], ' shell')
     assert.equal(
       serviceOf(readValue('$A', { others, envFiles: ['../p/other.env'] }))['user'],

@@ -52,7 +52,7 @@ test('an error names the file and the key or line, and quotes no value', async (
     ['port: http', /port: must be a number/],
     ['force-new-cluster: true', /one start only/],
     ['- name', /must have lines such as/],
-    ['name: a\njoin: "SWMTKN-1-secret" b', /line 2 is not valid YAML/],
+    ['name: a\njoin: "SWMTKN-1-secret" b', /line 2: invalid YAML/],
   ] as const) {
     const error: unknown = await read(text).catch((thrown: unknown) => thrown)
     assert.ok(isFault(error, 'config/invalid'), text)

@@ -1,5 +1,6 @@
-// Parses YAML into a tree with positions. Plain scalars get the types that Go's YAML library gives
-// them, which are neither those of YAML 1.1 nor those of 1.2.
+// The one reader of YAML, for Compose files, Traefik's files and the daemon's file. It accepts what
+// Go's YAML library accepts, and gives plain scalars its types, which are neither those of YAML 1.1
+// nor those of 1.2.
 import {
   isAlias,
   isMap,
@@ -16,7 +17,32 @@ import {
   type YAMLError,
   type YAMLMap,
 } from 'yaml'
-import { reject, type SourcePosition } from './diagnostics.ts'
+import type { Json } from '#mesh/base/json.ts'
+
+/** Where a value was written. */
+export interface SourcePosition {
+  /** An absolute path, or `-` for standard input. */
+  readonly file: string
+  /** The line number, from 1. 0 means the whole file. */
+  readonly line: number
+  /** The path of the key, such as `services.web.ports[0]`. Empty if there is none. */
+  readonly key: string
+}
+
+/** A mistake in a YAML file. Its message quotes no value, because a value may be a password. */
+export class InvalidYamlError extends Error {
+  override readonly name = 'InvalidYamlError'
+  readonly at: SourcePosition
+
+  constructor(at: SourcePosition, message: string) {
+    super(message)
+    this.at = at
+  }
+}
+
+function reject(at: SourcePosition, message: string): never {
+  throw new InvalidYamlError(at, message)
+}
 
 /** A position, with the tag that controls how the value is merged over an earlier one. */
 export interface TaggedPosition extends SourcePosition {
@@ -49,14 +75,18 @@ type Interpolator = (text: string, at: SourcePosition) => string
 /**
  * Parses the documents of a file.
  *
- * @throws InvalidValueError if it is not valid YAML, or expands to too many values.
+ * @throws InvalidYamlError if it is not valid YAML, or expands to too many values.
  */
-export function parseYaml(file: string, text: string, interpolate: Interpolator): YamlValue[] {
+export function parseYaml(
+  file: string,
+  text: string,
+  interpolate: Interpolator = (it) => it,
+): YamlValue[] {
   const first = parse(text)
   const { documents, lines, error } = first.error === undefined ? first : (reindent(text) ?? first)
   if (error !== undefined) {
-    const message = error.code === 'DUPLICATE_KEY' ? 'this key is already set' : error.message
-    reject({ file, line: lines.linePos(error.pos[0]).line, key: '' }, `invalid YAML: ${message}`)
+    const { line } = lines.linePos(error.pos[0])
+    reject({ file, line, key: '' }, `invalid YAML: ${describeError(error)}`)
   }
   return documents.map((document) =>
     new TreeBuilder(document, lines, interpolate).build(document.contents, {
@@ -65,6 +95,33 @@ export function parseYaml(file: string, text: string, interpolate: Interpolator)
       key: '',
     }),
   )
+}
+
+/** Converts a value to JSON. An integer that a number cannot hold becomes a string. */
+export function yamlToJson(value: YamlValue): Json {
+  switch (value.kind) {
+    case 'mapping':
+      return Object.fromEntries([...value.entries].map(([key, it]) => [key, yamlToJson(it)]))
+    case 'list':
+      return value.items.map(yamlToJson)
+    case 'null':
+      return null
+    case 'boolean':
+      return value.text === 'true'
+    case 'float':
+      return Number(value.text)
+    case 'integer':
+      return Number.isSafeInteger(Number(value.text)) ? Number(value.text) : value.text
+    case 'string':
+      return value.text
+  }
+}
+
+function describeError({ code, message }: YAMLError): string {
+  if (code === 'DUPLICATE_KEY') return 'this key is already set'
+  if (code === 'RESOURCE_EXHAUSTION') return tooDeep
+  // The library quotes the file after a colon.
+  return message.split(': ')[0] ?? message
 }
 
 interface ParsedFile {
@@ -111,6 +168,7 @@ function reindent(original: string): ParsedFile | null {
 const maxValues = 500_000
 const maxCharacters = 32 * 1024 * 1024
 const maxDepth = 64
+const tooDeep = `nested more than ${maxDepth} levels deep`
 
 class TreeBuilder {
   readonly #targets = new Map<Alias, Node | undefined>()
@@ -124,16 +182,19 @@ class TreeBuilder {
     this.#interpolate = interpolate
     const anchors = new Map<string, Node>()
     visit(document, {
-      Node: (_key, node) => {
+      Node: (_key, node, path) => {
+        // A path has a mapping and a pair for each level. `build` refuses what is deeper.
+        if (path.length > 2 * (maxDepth + 2)) return visit.SKIP
         if (isAlias(node)) this.#targets.set(node, anchors.get(node.source))
         else if (node.anchor !== undefined) anchors.set(node.anchor, node)
+        return undefined
       },
     })
   }
 
   build(written: unknown, position: SourcePosition, depth = 0): YamlValue {
     if (++this.#valueCount > maxValues) reject(position, `more than ${maxValues} values`)
-    if (depth > maxDepth) reject(position, 'nested too deeply; does an anchor contain itself?')
+    if (depth > maxDepth) reject(position, `${tooDeep}; does an anchor contain itself?`)
     const node = this.#resolve(written, position)
     const tag = isNode(node) ? node.tag : undefined
     const at = tag === '!reset' || tag === '!override' ? ({ ...position, tag } as const) : position
