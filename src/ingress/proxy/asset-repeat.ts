@@ -5,7 +5,7 @@ import type { ByteStream } from '#platform/io/byte-stream.ts'
 import type { Slab } from '#platform/io/loop.ts'
 import type { BufferedResponseHandler } from '../http/buffering/buffered-response.ts'
 import { latin1 } from '../http/message/char-classes.ts'
-import { EdgeResponse } from '../http/message/edge-response.ts'
+import { EdgeResponse, setCookieName } from '../http/message/edge-response.ts'
 import {
   asChunk,
   lastChunkBefore,
@@ -16,16 +16,34 @@ import {
   type RequestHead,
   type ResponseHead,
 } from '../http/message/message.ts'
-import type { StreamResetReason } from '../http/message/streams.ts'
+import type { ResponseHandler, StreamResetReason, UpstreamStream } from '../http/message/streams.ts'
+import { showsClient, type Connector } from '../upstream/connector.ts'
+import type { DialRequest } from '../upstream/local-dialer.ts'
 import type { HttpContext } from './http-context.ts'
-import { RepeatAttempt, type AdoptRepeat, type RepeatTarget } from './repeat-attempt.ts'
+import type { OutgoingRequest } from './outgoing-request.ts'
+import { UpstreamRequest } from './upstream-request.ts'
 
+/** Longest wait for the head of a repeat's response. The client gets its 404 after that. */
+export const repeatTimeoutMs = 5000
+
+/**
+ * The request fields that would turn a 200 into a 206 or a 304. A browser sends them when it reloads a
+ * page, and needs its script then too.
+ */
+const conditionalNames = ['if-none-match', 'if-modified-since', 'if-range', 'range']
 /** Matches a target whose path ends with the extension of a script, a style sheet or a font. */
 const assetTarget = /^[^?]*\.(?:[cm]?js|css|woff2?|[ot]tf|eot)(?:\?|$)/i
 const noBytes = new Uint8Array(0)
 
+/** Whether a 404 may be repeated. That of a subrequest is not: a 200 would let a client pass a login. */
+export const mayRepeat = (request: OutgoingRequest, head: RequestHead): boolean =>
+  request.route.upstream.hasVersions &&
+  !request.isSubrequest &&
+  !request.isBound &&
+  isAssetRequest(head)
+
 /** Whether a request is a plain GET or HEAD of an asset: a script, a style sheet or a font. */
-export function isAssetRequest(head: RequestHead): boolean {
+function isAssetRequest(head: RequestHead): boolean {
   const { fields, framing } = head
   const hasBody = framing !== 'none' && framing !== 0
   if (hasBody || head.upgrade !== '' || head.expectsContinue) return false
@@ -35,9 +53,8 @@ export function isAssetRequest(head: RequestHead): boolean {
 
 /** The exchange, as an `AssetRepeat` sees it. */
 export interface AssetRepeatHandler extends BufferedResponseHandler {
-  /** Picks a task of another version than that of the task that has answered. Null if there is none now. */
-  pickRepeatTarget(): RepeatTarget | null
-  readonly adoptRepeat: AdoptRepeat
+  /** Replaces the first attempt by one that has got a 200, and returns the receiver of that response. */
+  adoptRepeat(repeat: UpstreamRequest): ResponseHandler
   pauseResponse(): void
   /** Reads the first response again, unless the client is behind. */
   resumeResponse(): void
@@ -51,16 +68,26 @@ export interface AssetRepeatHandler extends BufferedResponseHandler {
  */
 export class AssetRepeat implements BufferedResponseHandler {
   readonly #handler: AssetRepeatHandler
+  readonly #request: OutgoingRequest
+  readonly #connector: Connector<UpstreamStream>
   readonly #context: HttpContext
   #state: 'passing' | 'holding' | 'released' | 'closed' = 'passing'
-  #attempt: RepeatAttempt | null = null
+  /** The second attempt, until the exchange adopts it. */
+  #attempt: UpstreamRequest | null = null
   /** The events that followed the held head. They are few, because the response is paused. */
   readonly #heldEvents: (() => void)[] = []
   /** The client needs the chunk framing that was removed from the held body. */
   #needsChunks = false
   #sentBytes = 0
 
-  constructor(handler: AssetRepeatHandler, context: HttpContext) {
+  constructor(
+    handler: AssetRepeatHandler,
+    request: OutgoingRequest,
+    connector: Connector<UpstreamStream>,
+    context: HttpContext,
+  ) {
+    this.#request = request
+    this.#connector = connector
     this.#handler = handler
     this.#context = context
   }
@@ -81,20 +108,20 @@ export class AssetRepeat implements BufferedResponseHandler {
   }
 
   onResponseHead(head: ResponseHead): BodyFormat {
-    const target = head.status === 404 ? this.#handler.pickRepeatTarget() : null
-    if (target === null) return this.#handler.onResponseHead(head)
+    const endpoint = head.status === 404 ? this.#connector.pickOtherVersion() : null
+    if (endpoint === null) return this.#handler.onResponseHead(head)
 
     const held = new EdgeResponse()
     held.load(head)
     this.#state = 'holding'
     this.#handler.pauseResponse()
-    this.#attempt = new RepeatAttempt(target, this.#context, {
-      onFound: (found) => {
-        this.#state = 'closed'
-        return this.#handler.adoptRepeat(found)
-      },
-      onMissed: () => this.#release(held),
-    })
+
+    const { upstream } = this.#request.route
+    const dialRequest = this.#connector.buildDialRequest(endpoint, upstream)
+    const attempt = new UpstreamRequest(this.#request, this.#context)
+    attempt.begin(endpoint, showsClient(upstream, endpoint))
+    this.#attempt = attempt
+    this.#context.deps.loop.defer(() => this.#repeat(attempt, dialRequest, held))
     return plainBody
   }
 
@@ -141,6 +168,31 @@ export class AssetRepeat implements BufferedResponseHandler {
 
   onUpstreamReset(reason: StreamResetReason): void {
     this.#deliver(() => this.#handler.onUpstreamReset(reason))
+  }
+
+  /** Sends the request again. This and a miss are deferred, because a codec is on the stack at both times. */
+  #repeat(attempt: UpstreamRequest, dialRequest: DialRequest, held: EdgeResponse): void {
+    if (!this.isHolding) return
+    this.#request.requireHead().removeFields(conditionalNames)
+    attempt.sendAlone(dialRequest, {
+      timeoutMs: repeatTimeoutMs,
+      onHead: (head) => (head.status === 200 ? this.#replace(attempt, head) : null),
+      onMissed: () => this.#context.deps.loop.defer(() => this.#release(held)),
+    })
+  }
+
+  /** Passes on the 200 of the repeat instead of the held 404. */
+  #replace(attempt: UpstreamRequest, head: ResponseHead): BodyFormat {
+    this.#state = 'closed'
+    this.#attempt = null
+    const receiver = this.#handler.adoptRepeat(attempt)
+    attempt.stream?.setHandler(receiver)
+
+    // A cookie of the other version could replace the visitor's session.
+    const withoutCookies = new EdgeResponse()
+    withoutCookies.load(head)
+    withoutCookies.fields.remove(setCookieName)
+    return receiver.onResponseHead(withoutCookies)
   }
 
   /** Passes an event on, or keeps it while the 404 is held. */

@@ -24,12 +24,12 @@ function outcomeOfGrpc(code: string): AttemptOutcome {
 
 /** Follows the response to one request. It exists only during a canary. */
 export class OutcomeReader {
-  readonly #connector: { readonly attempt: CanaryAttempt | null }
+  readonly #connector: { readonly canaryAttempt: CanaryAttempt | null }
   readonly #protocol: 'http' | 'grpc' | 'grpc-web' = 'http'
   #isEventStream = false
   #grpcStatus: string | undefined
 
-  constructor(request: RequestHead, connector: { readonly attempt: CanaryAttempt | null }) {
+  constructor(request: RequestHead, connector: { readonly canaryAttempt: CanaryAttempt | null }) {
     this.#connector = connector
     const type = valueOf(request, contentTypeName).toLowerCase()
     if (type.startsWith('application/grpc-web')) this.#protocol = 'grpc-web'
@@ -41,7 +41,7 @@ export class OutcomeReader {
    * of the response, which may still break.
    */
   onHead(head: ResponseHead): void {
-    const { attempt } = this.#connector
+    const attempt = this.#connector.canaryAttempt
     const { status } = head
     this.#isEventStream = /^text\/event-stream\b/i.test(valueOf(head, contentTypeName))
     attempt?.onProgress(this.#isEventStream, false)
@@ -59,7 +59,7 @@ export class OutcomeReader {
    */
   onData(bytes: Uint8Array, { ranges, trailer, dataBytes }: BodyData): void {
     const isCall = this.#protocol !== 'http'
-    this.#connector.attempt?.onProgress(
+    this.#connector.canaryAttempt?.onProgress(
       this.#isEventStream || (isCall && dataBytes > 0),
       dataBytes > 0,
     )
@@ -76,7 +76,7 @@ export class OutcomeReader {
   onEnd(): void {
     const code = this.#grpcStatus
     const fallback = this.#protocol === 'grpc' ? 'error' : 'ok'
-    this.#connector.attempt?.finish(code === undefined ? fallback : outcomeOfGrpc(code))
+    this.#connector.canaryAttempt?.finish(code === undefined ? fallback : outcomeOfGrpc(code))
   }
 
   #findStatus(bytes: Uint8Array): void {

@@ -28,8 +28,12 @@ export const ticksPerTimeout = 4
  * set. Without them, every abandoned long poll or event stream would hold two sockets for as long
  * as its task stays silent.
  */
-export const halfClosedHeadMs = 60_000
+const halfClosedHeadMs = 60_000
 const halfClosedBodyMs = 15_000
+
+/** Returns how long a request whose client has gone may still wait for the head of its response. */
+export const abandonedTimeoutMs = ({ responseTimeoutMs }: RouteOptions): number =>
+  Math.min(responseTimeoutMs ?? halfClosedHeadMs, halfClosedHeadMs)
 
 /** Counts the timeout checks of a request since its last progress. */
 export class IdleTicks {

@@ -133,7 +133,7 @@ export class Relay
   }
 
   onConnected(upstream: ByteStream): void {
-    this.#connector.attempt?.finish('accepted')
+    this.#connector.canaryAttempt?.finish('accepted')
     this.#copy = new BidirectionalCopy({ left: this.client.stream, right: upstream }, this)
     this.#copy.start()
   }

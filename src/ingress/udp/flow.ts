@@ -7,6 +7,7 @@ import type { DatagramStream, FlowDialHandler, FlowHandler } from '../datagram/d
 import type { TrafficStats } from '../stats/traffic-stats.ts'
 import {
   Connector,
+  defaultConnectOptions,
   type ConnectFailure,
   type ConnectorDeps,
   type ConnectorHandler,
@@ -152,9 +153,10 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   #connect(): void {
     const route = this.#route
     if (route === undefined) return this.onConnectFailed('no-service')
-    const failedTask = this.#failedTask
+    const { bucket } = this.#connector
+    const options = { ...defaultConnectOptions, bucket, failedTask: this.#failedTask }
     this.#failedTask = undefined
-    this.#connector.connect(route, this.#deps.balancer, this.#client.remoteAddress.host, failedTask)
+    this.#connector.connect(route, this.#deps.balancer, this.#client.remoteAddress.host, options)
   }
 
   #disconnect(): void {

@@ -60,10 +60,35 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
    */
   releaseHost(endpoint: Endpoint): void
   dial(endpoint: Endpoint, request: DialRequest, handler: DialHandler<Stream>): CancelDial
+  onDialFailed?(endpoint: Endpoint, failure: DialFailure): void
   /** Reports that the connector gives up the current dial, which says nothing about its task. */
   onHostSkipped?(): void
   onConnected(stream: Stream): void
   onConnectFailed(failure: ConnectFailure): void
+}
+
+/** What a client brings to `connect`. The connector reads it until `close`. */
+export interface ConnectOptions {
+  /** The task that a client's cookie names. It is picked while it is eligible. */
+  readonly stickyTask: string | null
+  /** Selects the version during a canary. If it is null, the connector picks one. */
+  readonly bucket: number | null
+  /** False for a request of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
+  readonly isTraffic: boolean
+  /** The client's priority above `mesh.max-requests`. Null if that limit does not apply to the client. */
+  readonly priority: RequestPriority | null
+  /** From a `retry` middleware: how long it goes on dialling tasks that do not accept. 0 without one. */
+  readonly retryMs: number
+  /** A task that has just failed. It is treated like one whose dial was refused. */
+  readonly failedTask?: string | undefined
+}
+
+export const defaultConnectOptions: ConnectOptions = {
+  stickyTask: null,
+  bucket: null,
+  isTraffic: true,
+  priority: null,
+  retryMs: 0,
 }
 
 export interface ConnectorDeps {
@@ -97,25 +122,18 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
   endpoint: Endpoint | null = null
   /** It is dialling, or waiting for a task. */
   isConnecting = false
-  /** The task that a client's cookie names. It is picked while it is eligible. */
-  stickyTask: string | null = null
-  /** Selects the version during a canary. If it is null, `connect` picks one. */
+  /** Selects the version during a canary. */
   bucket: number | null = null
-  /** False for a request of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
-  isTraffic = true
   /** Takes the outcome of the attempt at `endpoint`. Null unless that is evidence about a canary. */
-  attempt: CanaryAttempt | null = null
-  /** From a `retry` middleware: how long it goes on dialling tasks that do not accept. 0 without one. */
-  retryMs = 0
+  canaryAttempt: CanaryAttempt | null = null
   /** How long the client has been a pending request since `connect`, not counting a current wait. */
   waitedMs = 0
-  /** The client's priority above `mesh.max-requests`. Null if that limit does not apply to the client. */
-  priority: RequestPriority | null = null
-  /** Null unless the client counts against that limit. The owner may take it over, or release it early. */
+  /** Null unless the client counts against `mesh.max-requests`. The owner may release it early. */
   limitPermit: LimitPermit | null = null
   readonly #client: ClientAddresses
   readonly #deps: ConnectorDeps
   readonly #handler: ConnectorHandler<Stream>
+  #options = defaultConnectOptions
   #route: Route | null = null
   #balancer: LoadBalancer | null = null
   /** The counters of the canary. Null unless the attempts are evidence for or against a canary. */
@@ -155,9 +173,15 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
    * Starts connecting to the upstream of `route`.
    *
    * @param source - The client's address, for `source-hash`.
-   * @param failedTask - A task that has just failed. It is treated like one whose dial was refused.
    */
-  connect(route: Route, balancer: LoadBalancer, source: string, failedTask?: string): void {
+  connect(
+    route: Route,
+    balancer: LoadBalancer,
+    source: string,
+    options = defaultConnectOptions,
+  ): void {
+    this.#options = options
+    this.bucket = options.bucket
     this.#route = route
     this.#balancer = balancer
     this.#source = source
@@ -173,7 +197,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
     this.#endLimit()
     const { control } = route.upstream
     if (control !== undefined) this.#applyControl(control, route, balancer)
-    if (failedTask !== undefined) this.#exclude(failedTask, true)
+    if (options.failedTask !== undefined) this.#exclude(options.failedTask, true)
     this.#tryNextHost()
   }
 
@@ -189,7 +213,20 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
   skipHost(): void {
     this.#cancelDial?.()
     this.#handler.onHostSkipped?.()
-    this.onFailed({ kind: 'gone' })
+    this.#leaveHost({ kind: 'gone' })
+  }
+
+  /** Hands the client's claim on `mesh.max-requests` to the caller, who must release it. */
+  takeLimitPermit(): LimitPermit | null {
+    const permit = this.limitPermit
+    this.limitPermit = null
+    return permit
+  }
+
+  /** Picks a task of another version than that of `endpoint`. Null if there is none now. */
+  pickOtherVersion(): Endpoint | null {
+    if (this.endpoint === null || this.#balancer === null) return null
+    return this.#balancer.pickOtherVersion(this.#requireRoute(), this.endpoint, this.#source)
   }
 
   /** Cancels any dial or wait, and releases the host. The owner closes a connected stream itself. */
@@ -197,7 +234,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
     this.#cancelDial?.()
     this.#endDial()
     this.#stopConnecting()
-    this.attempt?.abandon()
+    this.canaryAttempt?.abandon()
     this.#releaseHost()
     this.#endLoad()
     this.#endLimit()
@@ -216,9 +253,14 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
   }
 
   onFailed(failure: DialFailure): void {
+    if (this.endpoint !== null) this.#handler.onDialFailed?.(this.endpoint, failure)
+    this.#leaveHost(failure)
+  }
+
+  #leaveHost(failure: DialFailure): void {
     this.#endDial()
     if (this.endpoint === null) return
-    if (failure.kind === 'failed') this.attempt?.fail()
+    if (failure.kind === 'failed') this.canaryAttempt?.fail()
     this.#exclude(this.endpoint.task, true)
     this.#hasTimedOut ||= isDialTimeout(failure)
     this.#releaseHost()
@@ -271,17 +313,21 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
 
   #applyControl(control: UpstreamControl, route: Route, balancer: LoadBalancer): void {
     const { routes, clock, load } = this.#deps
-    if (control.maxRequests !== undefined && this.priority !== null) {
-      this.limitPermit = load.requestLimiter.createPermit(control.serviceId, this.priority, this)
+    if (control.maxRequests !== undefined && this.#options.priority !== null) {
+      this.limitPermit = load.requestLimiter.createPermit(
+        control.serviceId,
+        this.#options.priority,
+        this,
+      )
     }
-    if (control.isMeasured === true && this.isTraffic) {
+    if (control.isMeasured === true && this.#options.isTraffic) {
       this.#load = routes.controlStats.ofService(control.serviceId)
       this.#load.begin(this.#handler.isRequest === true)
       this.#beganAtMs = clock.monotonicMs()
     }
     if (control.split === undefined) return
     const isPinned =
-      (this.bucket ?? this.stickyTask) !== null || route.options.balance === 'source-hash'
+      (this.bucket ?? this.#options.stickyTask) !== null || route.options.balance === 'source-hash'
     // Between services, an address is a whole application, so its fair requests are never left out.
     const alwaysCounts = route.upstream.isInternal && !isPinned
     this.#clientRow = alwaysCounts
@@ -319,7 +365,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
       route,
       excluded,
       this.#source,
-      this.stickyTask,
+      this.#options.stickyTask,
       this.bucket,
       this.limitPermit,
     )
@@ -345,7 +391,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
 
   #beginAttempt(stats: SplitStats, { isCanary }: Endpoint): void {
     const client = { row: this.#clientRow, owner: this.#handler }
-    this.attempt = new CanaryAttempt(stats, isCanary === true, client, this.#deps.clock)
+    this.canaryAttempt = new CanaryAttempt(stats, isCanary === true, client, this.#deps.clock)
   }
 
   /** Returns what a dial of `endpoint` needs for this client. */
@@ -374,7 +420,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
     const untried = upstream.endpoints.length - (this.#excluded?.size ?? 0)
     // A sticky client would lose its session, so a task that is slow to accept gets the full time.
     const canFailOver =
-      untried > 1 && this.#failedDials < maxDialRetries && task !== this.stickyTask
+      untried > 1 && this.#failedDials < maxDialRetries && task !== this.#options.stickyTask
     const connectTimeoutMs = (canFailOver && options.failoverTimeoutMs) || options.connectTimeoutMs
 
     const tls = tlsOf(upstream, endpoint)
@@ -418,7 +464,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
 
     // A task that took the request and closed without a response would probably do so again.
     if (this.#hasLostTask && this.#lastFailure === null) return this.#fail(this.#failure)
-    if (control?.sleep?.isAsleep && this.isTraffic) routes.requestWake(control.serviceId)
+    if (control?.sleep?.isAsleep && this.#options.isTraffic) routes.requestWake(control.serviceId)
 
     if (this.#queuedIn === null || wasLimited) {
       const isExcepted = this.#hasLostTask || this.bucket === previewBucket
@@ -448,7 +494,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
     if (this.#limitedSinceMs !== null) return this.#limitedSinceMs + maxLimitWaitMs
 
     const { control, waitPeriod } = this.#requireRoute().upstream
-    const ofRetry = sinceMs + this.retryMs
+    const ofRetry = sinceMs + this.#options.retryMs
     if (control?.sleep !== undefined && this.#waitsForWake) {
       return Math.max(ofRetry, sinceMs + control.sleep.timeoutMs)
     }
@@ -460,7 +506,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
   /** Whether `mesh.sleep.timeout` applies. It does so also while a service that is awake restarts. */
   get #waitsForWake(): boolean {
     const sleep = this.#route?.upstream.control?.sleep
-    return sleep !== undefined && (this.isTraffic || !sleep.isAsleep)
+    return sleep !== undefined && (this.#options.isTraffic || !sleep.isAsleep)
   }
 
   get #hasSilentHost(): boolean {
@@ -503,8 +549,8 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
   }
 
   #releaseHost(): void {
-    this.attempt?.discard()
-    this.attempt = null
+    this.canaryAttempt?.discard()
+    this.canaryAttempt = null
     if (this.endpoint !== null) this.#handler.releaseHost(this.endpoint)
     this.endpoint = null
   }

@@ -289,7 +289,7 @@ export class DownstreamConnection implements DownstreamStream, StreamHandler, Do
 
   resume(): void {
     const wasBlind = !this.#isReading && !this.isHalfClosed && this.requestBody.dataBytes === 0
-    if (wasBlind && this.#exchange.wasPending) {
+    if (wasBlind && this.#exchange.waitedMs > 0) {
       // The head has not left yet, so the task gets nothing of this request.
       if (this.connection.hasPeerClosed === true) return this.reset()
       this.#mayHaveMissedFin = true

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
-import { repeatTimeoutMs } from '#ingress/proxy/repeat-attempt.ts'
+import { repeatTimeoutMs } from '#ingress/proxy/asset-repeat.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { get, RawTask, sendRaw, statusOf } from './raw-task.ts'
