@@ -16,7 +16,7 @@ import { aptSourceOf, debianVersionOf } from '#clients/meshctl/provision/apt-sou
 import { completionScripts } from '#platform/completion/completion-command.ts'
 import { hostPrograms } from '#node/network/host-command.ts'
 import { transparentMark } from '#wire/tables/route-table.ts'
-import { productRoot, type ReleaseSource } from '#platform/runtime/paths.ts'
+import { lockFile, productRoot, type ReleaseSource } from '#platform/runtime/paths.ts'
 import { lacks, run } from './build-tools.ts'
 import { manPage, manSections, programNames } from './command-pages.ts'
 import { nodePath, readSourceFile, writeTreeFile } from './release.ts'
@@ -85,29 +85,35 @@ export function missingPackages(
 
 /**
  * Returns the folder of the npm package with the pinned Node. That of another architecture is
- * downloaded, and checked against the lockfile.
+ * downloaded, and checked against the lock file of a checkout.
  */
 async function nodePackage(architecture: Architecture, workDir: string): Promise<string> {
   const name = `node-linux-${architectures[architecture].cpu}`
   const folder = join(workDir, name)
   const present = [join(productRoot, 'node_modules', name), folder].find(existsSync)
   if (present !== undefined) return present
-  const { packages } = JSON.parse(readSourceFile('package-lock.json')) as {
-    packages: Record<string, { version: string; integrity: string }>
+  const { optionalDependencies } = JSON.parse(readSourceFile('package.json')) as {
+    optionalDependencies: Record<string, string>
   }
-  const locked = packages[`node_modules/${name}`]
   const output = await run(
     'npm',
-    ['pack', '--json', '--prefer-offline', `${name}@${locked?.version}`],
+    ['pack', '--json', '--prefer-offline', `${name}@${optionalDependencies[name]}`],
     workDir,
   )
   const [packed] = JSON.parse(output) as [{ filename: string; integrity: string }]
-  if (packed.integrity !== locked?.integrity) {
+  if (lockFile !== null && packed.integrity !== lockedIntegrityOf(name, lockFile)) {
     throw new Error(`the checksum of ${name} is not the one in package-lock.json`)
   }
   mkdirSync(folder)
   await run('tar', ['-xzf', packed.filename, '-C', folder, '--strip-components=1'], workDir)
   return folder
+}
+
+function lockedIntegrityOf(name: string, path: string): string | undefined {
+  const { packages } = JSON.parse(readFileSync(path, 'utf8')) as {
+    packages: Record<string, { integrity: string }>
+  }
+  return packages[`node_modules/${name}`]?.integrity
 }
 
 /** Writes man pages and completion scripts below a `share` folder, where Debian has them. */

@@ -57,6 +57,7 @@ export async function buildRelease(options: ReleaseOptions): Promise<void> {
   for (const program of ['meshd', 'meshctl'] as const) {
     // The checkout's launcher, so that both pass the same flags to Node.
     const launcher = readSourceFile(`bin/${program}`)
+      .replace(/^.*bin\/from-npm.*\n/m, '')
       .replace('bin/node', nodePath)
       .replace(entrySources[program], bundledPath(entrySources[program]))
     write(`bin/${program}`, launcher)

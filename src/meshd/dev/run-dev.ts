@@ -199,7 +199,7 @@ function formatSuggestions(nodes: readonly DevNode[], dashboardAddress: string):
   // With fewer than three nodes, the cluster would lose its quorum with a node.
   const [first, , third] = nodes as [DevNode, ...DevNode[]]
   const site = `http://${first.address}:${demoPort}`
-  const service = `${meshctlCommand} service`
+  const service = `${meshctlCommand()} service`
   const stopNode = third && [
     `3. Scale the site and stop ${third.name}. The site stays up, and the dashboard shows its tasks move:`,
     `    ${service} scale demo=5; kill ${third.pid}; sleep 5; curl ${site}`,

@@ -1,7 +1,7 @@
 // The only module that locates the product's own files, in a checkout and in a release. A release
 // has all of its JavaScript in one folder, `lib`; see `tools/packaging`.
 
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 
 const isBundled = import.meta.filename.endsWith('.js')
@@ -37,8 +37,14 @@ export const entrySources = {
   backupPause: 'src/node/backup/run/pause-main.ts',
 } as const
 
-/** How to call meshctl, for hints. A checkout is not on the `PATH`. */
-export const meshctlCommand: string = isBundled ? 'meshctl' : 'bin/meshctl'
+/** The lock file of a checkout. Null in a release, and in an install from a git URL, where npm drops it. */
+export const lockFile: string | null = [join(productRoot, 'package-lock.json')].find(existsSync) ?? null
+
+/** How to call meshctl, for hints. Neither a checkout nor a package that npx runs is on the `PATH`. */
+export function meshctlCommand(): string {
+  if (lockFile !== null) return 'bin/meshctl'
+  return process.env['npm_command'] === 'exec' ? join(productRoot, 'bin/meshctl') : 'meshctl'
+}
 
 /** The script of `npm run package`. Null in a release. */
 export const packageBuilder: string | null = isBundled

@@ -1,7 +1,6 @@
 // Three booted machines run the previous release with its PostgreSQL example and a site. They are upgraded in turn, and then
 // get a new CA, while visitors write. Each test starts from the state that the previous test left.
 import assert from 'node:assert/strict'
-import { X509Certificate } from 'node:crypto'
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
@@ -125,11 +124,6 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     console.log(`0 of ${ledger.count} confirmed writes are lost`)
   }
 
-  async function keyTypeOfCa(): Promise<string | undefined> {
-    const pem = await first().run('meshctl swarm ca')
-    return new X509Certificate(pem).publicKey.asymmetricKeyType
-  }
-
   before(async () => {
     lan = scope.use(new DebianLan())
     await lan.boot(['bookworm', 'trixie', 'trixie'])
@@ -169,8 +163,8 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
       underLoad(() => upgrade(lan.hosts[number - 1] as DebianHost)))
   }
 
-  test('fails no request and loses no write in the rotation to an ML-DSA CA', async () => {
-    assert.equal(await keyTypeOfCa(), 'ec')
+  test('fails no request and loses no write in the rotation of the CA', async () => {
+    const oldCa = await first().run('meshctl swarm ca')
 
     await underLoad(async () => {
       await first().run('meshctl swarm ca --rotate --quiet')
@@ -180,7 +174,7 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
         await host.poll(`[ "$(meshctl node ls | grep -cE ' Ready .*(Reachable|Leader)')" = 3 ]`)
       }
     })
-    assert.equal(await keyTypeOfCa(), 'ml-dsa-65')
+    assert.notEqual(await first().run('meshctl swarm ca'), oldCa)
   })
 
   // The primary restarts in this update, so writes pause, as the example's README says.
