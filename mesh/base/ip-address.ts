@@ -177,7 +177,10 @@ function parseIpv6(text: string): ipaddr.IPv6 | null {
   return ipaddr.IPv6.isValid(groups) ? ipaddr.IPv6.parse(groups) : null
 }
 
-/** Rewrites a trailing dotted quad as two groups, so that it is checked as strictly as IPv4. */
+/**
+ * Rewrites a trailing dotted quad as two groups, so that it is checked as strictly as IPv4.
+ * See `test/findings/ipaddr-ipv4-compatible.sh`.
+ */
 function withHexadecimalTail(text: string): string | null {
   const tailFrom = text.lastIndexOf(':') + 1
   const groups = parseIpv4(text.slice(tailFrom))?.toIPv4MappedAddress().parts.slice(6)

@@ -76,6 +76,7 @@ export function engineRange(subnet: string): { gateway: string; range: string } 
 /**
  * Returns the gateway of an entry in a bridge network's `IPAM.Config`, or '' if it is not known. The engine may
  * omit a gateway that it has chosen itself: the first address of the range that is not the subnet's own address.
+ * See `test/findings/docker-subnet-lists-no-gateway.sh`.
  */
 export function bridgeGatewayOf(
   config: Readonly<Partial<Record<'Subnet' | 'IPRange' | 'Gateway', string | undefined>>>,

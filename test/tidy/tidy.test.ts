@@ -332,6 +332,16 @@ describe('documents', () => {
     assert.deepEqual(broken, [])
   })
 
+  test('every script of test/findings is cited', () => {
+    const texts = [...documents.map(read), ...allFiles.map(({ text }) => text)]
+    const scripts = globSync('test/findings/*.sh', { cwd: root })
+    assert.ok(scripts.length > 0)
+    assert.deepEqual(
+      scripts.filter((script) => !texts.some((text) => text.includes(script))),
+      [],
+    )
+  })
+
   test('a link to a section names a heading of that page', () => {
     const broken = [...documents, 'SECURITY.md'].flatMap((path) =>
       [...read(path).matchAll(/\]\((?!https?:)([^)#]*)#([^)]+)/g)]

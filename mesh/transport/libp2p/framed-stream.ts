@@ -87,6 +87,7 @@ export class FramedStream implements FrameStream {
   /**
    * Closes the stream if the peer has closed it and nothing is left to read. A peer's FIN can arrive
    * together with the protocol negotiation, before anything listens for `remoteCloseWrite`.
+   * See `test/findings/libp2p-close-before-dial-returns.sh`.
    */
   #closeIfEnded(): void {
     const { remoteWriteStatus, readBufferLength } = this.#stream

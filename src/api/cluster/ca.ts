@@ -199,6 +199,7 @@ function suppliedCaOf(config: SubmittedCaConfig): ExternalCa | null {
 /**
  * Converts the submitted external CAs to their stored form. An entry without a `CACert` gets
  * `defaultPem`. Any text other than certificates is dropped from a `CACert`.
+ * Docker's CLI may omit it. See `test/findings/docker-swarm-init-drops-cacert.sh`.
  */
 function toSettings(
   { ExternalCAs = [] }: SubmittedCaConfig,

@@ -175,6 +175,7 @@ function finishService(service: ComposeService, context: ProjectContext): Compos
 /**
  * Replaces each empty value with the shell's variable of the same name, as `docker stack` does.
  * Outside the Swarm-compatible mode, it only warns of the difference.
+ * See `test/findings/docker-stack-empty-variable.sh`.
  */
 function withShellValues(
   environment: Readonly<Record<string, string | null>>,

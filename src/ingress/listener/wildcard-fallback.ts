@@ -12,6 +12,7 @@ const unusedLoopback = '127.0.79.80'
 /**
  * How many probes, of four a second, a program that had a port's wildcard gets to release the rest of
  * the port. Docker ends its proxy for IPv4 before its proxy for IPv6.
+ * See `test/findings/docker-stop-republishes-ports.sh`.
  */
 const releaseProbes = 20
 

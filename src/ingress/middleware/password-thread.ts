@@ -10,6 +10,7 @@ import type { PasswordCheck } from './password-verifier.ts'
 /**
  * Hashes a password with Apache's MD5 crypt. The package's types describe an ES module, but it is a
  * CommonJS function.
+ * It needs one character for each byte of the password. See `test/findings/apache-md5-non-ascii-password.sh`.
  */
 const md5Crypt = apacheMd5 as unknown as (password: string, salt: string) => string
 

@@ -47,6 +47,7 @@ export function namesFromPull(reference: string, image: EngineImage, isOwnTag: b
 /**
  * Whether all names of an image come from meshd's pulls. False once someone else has tagged the
  * image, or has pulled it under another name.
+ * The removal of a digest could remove such a tag too. See `test/findings/docker-rmi-digest-removes-tags.sh`.
  */
 export const isOwnImage = (image: EngineImage, pulled: PulledImage): boolean =>
   image.names.every((name) => pulled.names.includes(name))

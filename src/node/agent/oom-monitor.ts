@@ -1,6 +1,7 @@
 // Counts the processes of tasks that the kernel has killed for lack of memory. The engine's `oom` events
 // cannot do that: with cgroups v1, there is none if the machine runs out of memory, and every container
 // gets one if a parent cgroup does.
+// See `test/findings/docker-oom-flag-on-bystander.sh`.
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { ContainerStatus } from '#model/container-status.ts'
 import { maxOomServices, oomRetentionMs, type OomKills } from '#model/observed.ts'

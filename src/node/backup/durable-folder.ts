@@ -1,5 +1,5 @@
 // Puts a repository's files on the disk of a target. rclone flushes nothing and writes under the final
-// name, and restic flushes nothing over SFTP (findings/sftp-uploads-are-not-flushed.sh).
+// name, and restic flushes nothing over SFTP (test/findings/sftp-uploads-are-not-flushed.sh).
 import { constants, lstat, mkdir, open, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Writable, type Readable } from 'node:stream'

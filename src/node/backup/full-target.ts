@@ -1,4 +1,6 @@
 // Recognizes a target that has no room. Neither restic nor rclone has an exit code for that.
+// restic may see only a 403, so rclone's own errors count too. See
+// `test/findings/rclone-serve-restic-full-disk.sh`.
 import { MeshError, describeFault, isFault } from '#mesh/base/mesh-error.ts'
 
 const signs = [

@@ -183,6 +183,7 @@ export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[
 /**
  * Returns the keys in the output of ssh-keyscan that both ssh and rclone know. rclone refuses a whole
  * `known_hosts` for one key of a later type, such as `ssh-mldsa44-ed25519` of OpenSSH 10.6.
+ * See `test/findings/rclone-refuses-known-hosts-with-new-key.sh`.
  */
 export function hostKeysIn(output: string): string[] {
   const lines = output.matchAll(/^[^#\s]+ ((?:ssh-rsa|ssh-ed25519|ecdsa-sha2-nistp\d+) \S+)/gm)

@@ -83,7 +83,7 @@ const configRetry = /^(?:Stat|Load)\(<config\/.*\) returned error, retrying afte
 
 /**
  * Whether restic has twice failed to open the repository. Later versions go on for 15 minutes, also with a
- * refused key (findings/restic-retries-refused-key.sh), and the time limit of a caller would hide the reason.
+ * refused key (test/findings/restic-retries-refused-key.sh), and the time limit of a caller would hide the reason.
  */
 export const cannotOpen = (errors: string): boolean => [...errors.matchAll(configRetry)].length >= 2
 

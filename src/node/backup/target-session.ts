@@ -347,7 +347,7 @@ export const regionOf = (hostname: string): string | undefined =>
 
 /**
  * Matches an S3 server's refusal of an upload without `Content-MD5`. rclone 1.73 leaves out the
- * server's message (findings/rclone-drops-s3-error-message.sh).
+ * server's message (test/findings/rclone-drops-s3-error-message.sh).
  */
 const digestRefusal = /Content-MD5|PutObject.* InvalidRequest: *$/im
 
@@ -417,6 +417,7 @@ async function sftpRemote(
 /**
  * Matches the errors of rclone that say nothing about the target. rclone 1.53 logs the second at
  * each start without a home folder.
+ * See `test/findings/rclone-logs-plugin-error-without-home.sh`.
  */
 const harmlessError = /directory not found|error reading available plugins/
 

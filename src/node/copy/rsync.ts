@@ -44,7 +44,7 @@ const blockFlag = `--block-size=${blockBytes}`
 /**
  * The first version of rsync that updates a sparse file in place correctly. With
  * `--sparse --inplace`, an earlier receiver may keep the old bytes where the end of a file has
- * become zeros (findings/rsync-sparse-inplace-keeps-old-bytes.sh). It therefore writes such a file
+ * become zeros (test/findings/rsync-sparse-inplace-keeps-old-bytes.sh). It therefore writes such a file
  * anew.
  */
 const minSparseInPlaceVersion = '3.4.1'

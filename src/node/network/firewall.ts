@@ -38,6 +38,7 @@ export class Firewall {
    */
   async verify(): Promise<boolean> {
     // One run for each: in a script, nft 1.0.6 finds only the table of the last `list chain`.
+    // See `test/findings/nft-list-chain-script.sh`.
     for (const { chain, ruleCount } of sampleChains(this.#applied)) {
       const { output } = await this.#run('nft', ['--handle', '--terse', `list chain ${chain}`])
       // Tables and chains have a handle too, which follows an opening brace.
@@ -52,6 +53,7 @@ export class Firewall {
    * Runs a script, and returns nft's error or null. In a user namespace nft cannot enlarge its socket's
    * buffer, which holds about 300 VIPs. A larger script is split: the first transaction has all rules
    * that isolate networks, and only the chains of VIPs come later.
+   * See `test/findings/nft-large-ruleset-in-user-namespace.sh`.
    */
   async #load(script: string): Promise<string | null> {
     const { error } = await this.#run('nft', ['-f', '-'], script)

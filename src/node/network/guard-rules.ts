@@ -65,7 +65,7 @@ function fallbackChains({
   clients,
 }: FallbackPorts): Record<string, NftChain> {
   // The engine's DNAT has changed the port of a forwarded packet. Each port has its own rule, because
-  // nft cannot read its own listing of such a set (findings/nft-lists-invalid-ct-ports.sh).
+  // nft cannot read its own listing of such a set (test/findings/nft-lists-invalid-ct-ports.sh).
   const toPorts = ports.map(
     (port) => `meta l4proto tcp ct direction original ct original proto-dst ${port}`,
   )

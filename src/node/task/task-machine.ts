@@ -651,6 +651,7 @@ export class TaskMachine {
    * Ends a task whose process is gone, although the engine has not reported the exit. A task that
    * was being stopped keeps the result that it was stopped for. The container is stopped too,
    * because until then the engine holds its host ports and addresses.
+   * See `test/findings/docker-misses-exit-during-containerd-restart.sh`.
    */
   #onExitUnreported(): TaskEffect[] {
     if (!this.isActive || hasEnded(this.#state)) return []

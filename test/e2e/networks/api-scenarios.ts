@@ -62,6 +62,7 @@ export const apiScenarios: readonly Scenario[] = [
       const inspected = await onNode('network', 'inspect', '-v', '-f', members, 'api-small')
       assert.equal(inspected.trim(), '10.201.0.2/29 10.201.0.4')
       // The CLI 29 prints the id instead of the name, also on a Swarm.
+      // See `test/findings/docker-service-inspect-shows-network-id.sh`.
       const id = (await docker('network', 'inspect', '-f', '{{.Id}}', 'api-small')).trim()
       const pretty = await docker('service', 'inspect', '--pretty', 'api-web')
       assert.match(pretty, new RegExp(`Networks: (?:api-small|${id}) `))

@@ -359,6 +359,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
       if (await operator.compose('up --detach')) return
 
       // An engine that was killed during a container's start may never start that container again.
+      // See `test/findings/docker-crash-during-start-blocks-container.sh`.
       const recreate = 'up --detach --force-recreate'
       await operator.insist('docker compose up', () => operator.compose(recreate))
     },

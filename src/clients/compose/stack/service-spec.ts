@@ -88,7 +88,10 @@ export function toServiceSpec(
   return withUpdateConfigs(spec, service, project)
 }
 
-/** The service keys that meshd honours, while `docker stack` accepts and drops them. */
+/**
+ * The service keys that meshd honours, while `docker stack` accepts and drops them.
+ * See `test/findings/docker-stack-oom-score-adj.sh`.
+ */
 const extraKeys = [
   'container_name',
   'devices',

@@ -111,6 +111,7 @@ const swarmExpression = new RegExp(String.raw`\$(?:(\$)|(${swarmBody})|\{(${swar
 /**
  * Substitutes variables as `docker stack` does, or returns null where that is an error. It has no
  * nesting, and looks for each operator anywhere in the expression.
+ * See `test/findings/docker-stack-hyphen-after-variable.sh`.
  */
 function substituteAsSwarm(text: string, lookup: VariableLookup): string | null {
   let isValid = true

@@ -184,6 +184,7 @@ export function containerFiles(engine: HttpClient, id: string): ConfigFiles {
 /**
  * Reads a container's file below `/proc/PID/root`, or returns null. `docker cp` gives an empty file
  * for a Swarm's secret, but root sees it through the container's process.
+ * See `test/findings/docker-cp-swarm-secret-is-empty.sh`.
  */
 async function readThroughProcess(
   engine: HttpClient,

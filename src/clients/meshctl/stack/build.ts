@@ -23,6 +23,8 @@ const privateRepository = 'meshctl.invalid/build'
  * private tag, by which meshctl learns its id, and later builds find their base. `--iidfile` would not
  * do: the containerd store deletes an image that loses its last name, buildx may write an id that this
  * store does not know, and BuildKit takes no id as a base.
+ * See `test/findings/docker-build-deletes-previous-image.sh` and
+ * `test/findings/docker-buildx-iidfile-unknown-id.sh`.
  *
  * @param builds - With each base before the builds that use it.
  * @returns The images by their normalized names.

@@ -167,7 +167,8 @@ export class DockerVolumeEngine implements VolumeEngine {
     try {
       await calls.run((abortSignal) => container.start({ abortSignal }), 600_000)
       signal.throwIfAborted()
-      // `container.wait` has hung here, so this reads the response itself.
+      // `container.wait` never settles if the engine ends after the head of its response, because
+      // docker-modem waits only for the body's `end`. So this reads the response itself.
       const path = `/containers/${container.id}/wait`
       const exit = (await calls.runUntil(signal, async (abortSignal) => {
         const wait = { path, method: 'POST', statusCodes: { 200: true }, isStream: true } as const

@@ -172,6 +172,7 @@ function healthOf(status: string | undefined): ContainerState['health'] {
  * Returns a container's health according to its checks. Docker marks a container unhealthy when it
  * is paused, and leaves that until a check passes. Only failed checks count here. The revision then
  * differs from a listing's, so the agent keeps inspecting: no event follows if the checks do fail.
+ * See `test/findings/docker-pause-marks-unhealthy.sh`.
  */
 function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerState['health'] {
   if (State.Health?.Status !== 'unhealthy' || !State.Running) return healthOf(State.Health?.Status)

@@ -81,6 +81,7 @@ function terminalSplitter(): (bytes: Buffer) => RawMessage | null {
  * Returns the length of a message's text if it ends without a newline, and otherwise `textLength`.
  * The `local` driver of Engine 20.10 drops the newline after the last message of a long line, so
  * the next prefix follows the terminal's CR directly.
+ * See `test/findings/docker-local-log-driver-newline.sh`.
  */
 function unterminatedEnd(line: Buffer, prefix: Buffer, textLength: number): number {
   const attributes = prefix.toString('latin1', prefix.indexOf(space))

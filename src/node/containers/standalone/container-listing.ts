@@ -124,6 +124,8 @@ function recordOf(container: ContainerInfo): Omit<EdgeContainerRecord, 'access'>
   const name = Names.map((one) => one.slice(1)).find((one) => namePattern.test(one))
   const project = Labels['com.docker.compose.project'] ?? ''
   const service = Labels['com.docker.compose.service'] ?? ''
+  // A container with only an internal network lists no port, and so needs a port label. See
+  // `test/findings/docker-internal-network-hides-ports.sh`.
   const ports = (['tcp', 'udp'] as const).flatMap((protocol) => {
     const own = (Ports ?? []).flatMap(({ Type, PrivatePort }) =>
       Type === protocol ? PrivatePort : [],

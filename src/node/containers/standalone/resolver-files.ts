@@ -1,6 +1,6 @@
 // The engine's resolver forwards a container's queries to its upstream servers. meshd sees them only if they
 // leave from the container. They leave from the host instead if the server is on a loopback address, and from
-// Engine 28 for every server of the host (findings/docker-dns-from-host.sh). Such a container must query the
+// Engine 28 for every server of the host (test/findings/docker-dns-from-host.sh). Such a container must query the
 // gateway itself. So does one that has only overlay networks: the engine would give it only the local
 // containers that have a name, and nothing with `ndots` set. Only the file that the engine generated is
 // changed, never a file that the user mounted.

@@ -48,7 +48,7 @@ export function enterMountNamespace(): void {
 /**
  * Unmounts the copies of the containers' network namespaces that the engine's unmount would not reach,
  * as on a machine without systemd. Such a copy keeps a dead container's address on its bridge, where it
- * refuses the connections of the next container; see `findings/docker-crash-leaves-veth.sh`.
+ * refuses the connections of the next container; see `test/findings/docker-crash-leaves-veth.sh`.
  */
 function releaseNamespaces(): void {
   const mountInfo = orNull(() => readFileSync('/proc/thread-self/mountinfo', 'utf8')) ?? ''

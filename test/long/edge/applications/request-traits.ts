@@ -38,6 +38,7 @@ const methods: Traits = {
   'body with GET': { body: { bytes: 5 } },
   'body in chunks': { method: 'POST', body: { bytes: 5, isChunked: true } },
   'body in chunks of 300 KB': { method: 'PUT', body: { bytes: 300_000, isChunked: true } },
+  // Traefik drops it. See `test/findings/traefik-drops-request-trailers.sh`.
   'body with a trailer': {
     ...field('Trailer: X-Sum'),
     method: 'POST',

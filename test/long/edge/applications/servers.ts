@@ -131,6 +131,8 @@ function report(request: IncomingMessage, response: ServerResponse): void {
       ...linesOf(request.rawTrailers, 'trailer-'),
       reply === 'large' ? 'x'.repeat(200_000) : '',
     ].join('\n')
+    // After an interim response, Traefik guesses a type. See
+    // `test/findings/traefik-guesses-type-after-early-hints.sh`.
     if (reply === 'early hints') response.writeEarlyHints({ link: '</a.css>; rel=preload' })
     response.statusCode = statuses[reply] ?? 200
     response.setHeader('content-type', 'text/plain')
