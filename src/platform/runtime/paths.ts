@@ -38,7 +38,8 @@ export const entrySources = {
 } as const
 
 /** The lock file of a checkout. Null in a release, and in an install from a git URL, where npm drops it. */
-export const lockFile: string | null = [join(productRoot, 'package-lock.json')].find(existsSync) ?? null
+export const lockFile: string | null =
+  [join(productRoot, 'package-lock.json')].find(existsSync) ?? null
 
 /** How to call meshctl, for hints. Neither a checkout nor a package that npx runs is on the `PATH`. */
 export function meshctlCommand(): string {

@@ -50,7 +50,10 @@ describe('meshd from a git URL', () => {
     let output = ''
     for (const stream of [dev.stdout, dev.stderr]) stream.on('data', (data) => (output += data))
     const printed = (pattern: RegExp): string => pattern.exec(output)?.[0] ?? assert.fail(output)
-    await eventually(() => assert.ok(dev.exitCode !== null || /Ctrl-C/.test(output), output), timeoutMs)
+    await eventually(
+      () => assert.ok(dev.exitCode !== null || /Ctrl-C/.test(output), output),
+      timeoutMs,
+    )
 
     const meshctl = `${printed(/export MESH_HOST=\S+/)}; ${printed(/\S+(?= service restart)/)}`
     await run(`${meshctl} service create --name web --publish 9090:80 meshd/whoami`)
@@ -88,9 +91,12 @@ describe('meshd from a git URL', () => {
 
   test('the install builds the package that `node add` needs', async () => {
     const builder = 'bin/node tools/packaging/build-packages.ts'
-    const deb = await run(`rm -r .cache/meshd/npm; meshctl --version >/dev/null; cd .cache/meshd/npm/*
+    const deb =
+      await run(`rm -r .cache/meshd/npm; meshctl --version >/dev/null; cd .cache/meshd/npm/*
       ${builder} --no-compress --out ${dir}/dist --arch ${architecture}`)
     await run(`dpkg-deb --extract ${deb} package`)
-    assert.ok((await run('package/usr/lib/meshd/current/bin/meshd --version')).includes(productVersion))
+    assert.ok(
+      (await run('package/usr/lib/meshd/current/bin/meshd --version')).includes(productVersion),
+    )
   })
 })
