@@ -90,7 +90,7 @@ const dataHints = {
 } as const
 
 /** The hints for a failed command in a task, and for a failed connection to a task. */
-export const sessionRemedies = {
+const sessionHints = {
   runDoctor: 'run `meshctl doctor`',
   listTasks: 'see the state of the tasks with `meshctl service ps`',
   addConsole:
@@ -158,6 +158,7 @@ function remediesOf<Code extends string>(hints: Record<Code, string>): Record<Co
 export const hostRemedies: Record<keyof typeof hostHints, Remedy> = remediesOf(hostHints)
 export const bindRemedies: Record<keyof typeof bindHints, Remedy> = remediesOf(bindHints)
 export const dataRemedies: Record<keyof typeof dataHints, Remedy> = remediesOf(dataHints)
+export const sessionRemedies: Record<keyof typeof sessionHints, Remedy> = remediesOf(sessionHints)
 
 /** Returns a remedy that takes names, such as `namedRemedy('install', 'restic')`. */
 export const namedRemedy = (code: keyof typeof namedHints, ...names: string[]): Remedy => ({
@@ -166,7 +167,7 @@ export const namedRemedy = (code: keyof typeof namedHints, ...names: string[]): 
 })
 
 const hintsByCode = new Map<string, string | NamedHint>(
-  Object.entries({ ...hostHints, ...bindHints, ...dataHints, ...namedHints }),
+  Object.entries({ ...hostHints, ...bindHints, ...dataHints, ...sessionHints, ...namedHints }),
 )
 
 /**

@@ -4,7 +4,7 @@ import { isPresent, presenceOf, taskRecordOf, type ClusterView } from '#model/ob
 import { taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import { notRunningCode } from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
-import { sessionRemedies } from '#model/remedies.ts'
+import { advise, sessionRemedies, wordRemedy } from '#model/remedies.ts'
 import { findService, suggestServices } from '../server/lookup.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiHandler } from '../server/api-context.ts'
@@ -38,7 +38,7 @@ export const findRunningTask: ApiHandler<'GET /mesh/running-task/{}'> = async (
     )
     .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
   if (task === undefined) {
-    const hint = `${sessionRemedies.listTasks}; ${sessionRemedies.addConsole}`
+    const hint = `${wordRemedy(sessionRemedies.listTasks)}; ${wordRemedy(sessionRemedies.addConsole)}`
     throw notRunning(`${reference} has no running task`, hint)
   }
   sendJson(request, 200, {
@@ -52,12 +52,12 @@ export const nodeNameOf = ({ catalog }: ClusterView, { node }: TaskView): string
   nodeById(catalog, node ?? '')?.name ?? node ?? ''
 
 /** 409: the task has ended, or has not started yet. */
-export const notRunning = (what: string, hint: string = sessionRemedies.listTasks): ApiError =>
+export const notRunning = (what: string, hint?: string): ApiError =>
   new ApiError({
     status: 409,
     code: notRunningCode,
-    what,
-    hint,
+what,
+...(hint === undefined ? advise(sessionRemedies.listTasks) : { hint }),
   })
 
 function tasksFor(view: ClusterView, reference: string, self: string): TaskView[] {

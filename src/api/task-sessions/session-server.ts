@@ -7,7 +7,8 @@ import { causeOf, describeFault } from '#mesh/base/mesh-error.ts'
 import type { TaskAccess, TaskCommand } from '#node/containers/task-access.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
-import { sessionRemedies } from '#model/remedies.ts'
+import { advise, sessionRemedies } from '#model/remedies.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { joinStream, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -94,13 +95,11 @@ export function toApiError(error: unknown, what: string): ApiError {
   }
   const { why, hint } = causeOf(error)
   if (isUnreachable(error)) {
-    return unavailable(
-      what,
-      `the engine of its node does not respond (${why})`,
-      sessionRemedies.runDoctor,
-    )
+    const { body } = unavailable(what, `the engine of its node does not respond (${why})`)
+return new ApiError({ ...body, ...advise(sessionRemedies.runDoctor) })
   }
-  return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...(hint && { hint }) })
+  const advice = { ...(hint && { hint }), ...advise(toNodeError(error).remedy) }
+return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...advice })
 }
 
 function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = false): void {

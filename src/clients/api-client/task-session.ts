@@ -9,10 +9,12 @@ import type { Socket } from 'node:net'
 import type { Writable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '#mesh/base/clock.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
-import { sessionRemedies } from '#model/remedies.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
+import { wordRemedy } from '#model/remedies.ts'
+import { remedySchema } from '#wire/remedy-schema.ts'
 import { destroyWhenSilent, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -136,12 +138,13 @@ export class TaskSession implements Disposable {
     if (status === 200) return
 
     // The task's node has written the response, and a worker can write anything.
-    const sent = refusalOf(toClientError(status, await readAll(stream.end()).catch(() => '')))
+    const body = await readAll(stream.end()).catch(() => '')
+const sent = refusalOf(toClientError(status, body))
     const what = `${action} task ${this.task.Name}`
     const why = [sent?.what.replace(what, '').replace(/^: /, ''), sent?.why]
       .filter(Boolean)
       .join(': ')
-    const hint = Object.values(sessionRemedies).find((remedy) => remedy === sent?.hint) ?? ''
+    const hint = wordRemedy(remedySchema.parse(parseJsonObject(body)?.['remedy']))
     throw new ClientError({
       kind: 'refused',
       status,

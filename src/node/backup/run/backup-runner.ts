@@ -1,13 +1,14 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { isFault } from '#mesh/base/mesh-error.ts'
+import { isFault, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { repositoriesOf, repositoryKind, toRunError } from '#model/backup/repository.ts'
+import { repositoriesOf, repositoryKind, runErrorOf, toRunError } from '#model/backup/repository.ts'
 import { maxRunErrorLength, runRecordKey } from '#model/backup/run-record.ts'
 import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { toNodeError } from '#model/node-errors.ts'
+import { wordRemedy } from '#model/remedies.ts'
 import { Controller } from '#platform/runtime/controller.ts'
 import { removeTree } from '../../copy/programs.ts'
 import type { Restic } from '../restic.ts'
@@ -147,15 +148,10 @@ export class BackupRunner implements AsyncDisposable {
       const result = toResult(outcome)
       const fields = { action, target: item.Target, repository: item.Name, result: result.Result }
       if (result.Error === undefined) log.info(fields, 'backup run ended')
-      else
-        log.warn(
-          {
-            ...fields,
-            task: item.Run.ID,
-            reason: result.Error,
-          },
-          'backup run failed',
-        )
+      else {
+const reason = withRemedy(result.Error, wordRemedy(runErrorOf(result)?.Remedy))
+log.warn({ ...fields, task: item.Run.ID, reason }, 'backup run failed')
+}
       report(item, result)
     }
   }

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { resolve } from 'node:path'
 import { PassThrough, Transform, Writable } from 'node:stream'
 import { MeshError } from '#mesh/base/mesh-error.ts'
-import { sessionRemedies } from '#model/remedies.ts'
+import { advise, sessionRemedies, type Remedy } from '#model/remedies.ts'
 import { killGroup } from '#platform/runtime/run-program.ts'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
 import type { ContainerRequest } from '../container-engine.ts'
@@ -109,19 +109,19 @@ export class ProcessAccess implements TaskAccess {
     throw ended.aborted ? taskNotRunning() : notListening(port)
   }
 
-  #refusalOf({ Terminal, User }: ExecSpec): { reason: string; hint: string } | null {
+  #refusalOf({ Terminal, User }: ExecSpec): { reason: string; hint?: string; remedy?: Remedy } | null {
     if (!this.#task.allowsCommands) {
       const reason = 'this node runs its tasks without isolation, and does not allow commands'
       return {
         reason,
-        hint: sessionRemedies.allowCommands,
+        ...advise(sessionRemedies.allowCommands),
       }
     }
     if (Terminal !== null) {
-      return { reason: 'the process runtime has no terminals', hint: sessionRemedies.omitTerminal }
+      return { reason: 'the process runtime has no terminals', ...advise(sessionRemedies.omitTerminal) }
     }
     if (User === '') return null
-    return { reason: 'the process runtime cannot change the user', hint: sessionRemedies.omitUser }
+    return { reason: 'the process runtime cannot change the user', ...advise(sessionRemedies.omitUser) }
   }
 }
 
