@@ -56,8 +56,8 @@ export const notRunning = (what: string, hint?: string): ApiError =>
   new ApiError({
     status: 409,
     code: notRunningCode,
-what,
-...(hint === undefined ? advise(sessionRemedies.listTasks) : { hint }),
+    what,
+    ...(hint === undefined ? advise(sessionRemedies.listTasks) : { hint }),
   })
 
 function tasksFor(view: ClusterView, reference: string, self: string): TaskView[] {

@@ -96,10 +96,10 @@ export function toApiError(error: unknown, what: string): ApiError {
   const { why, hint } = causeOf(error)
   if (isUnreachable(error)) {
     const { body } = unavailable(what, `the engine of its node does not respond (${why})`)
-return new ApiError({ ...body, ...advise(sessionRemedies.runDoctor) })
+    return new ApiError({ ...body, ...advise(sessionRemedies.runDoctor) })
   }
   const advice = { ...(hint && { hint }), ...advise(toNodeError(error).remedy) }
-return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...advice })
+  return new ApiError({ status: 502, code: 'api/task-failed', what, why, ...advice })
 }
 
 function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = false): void {

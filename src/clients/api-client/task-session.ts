@@ -13,8 +13,8 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
-import { wordRemedy } from '#model/remedies.ts'
-import { remedySchema } from '#wire/remedy-schema.ts'
+import { jsonEqual } from '#model/json-equal.ts'
+import { sessionRemedies, wordRemedy } from '#model/remedies.ts'
 import { destroyWhenSilent, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -139,12 +139,13 @@ export class TaskSession implements Disposable {
 
     // The task's node has written the response, and a worker can write anything.
     const body = await readAll(stream.end()).catch(() => '')
-const sent = refusalOf(toClientError(status, body))
+    const sent = refusalOf(toClientError(status, body))
     const what = `${action} task ${this.task.Name}`
     const why = [sent?.what.replace(what, '').replace(/^: /, ''), sent?.why]
       .filter(Boolean)
       .join(': ')
-    const hint = wordRemedy(remedySchema.parse(parseJsonObject(body)?.['remedy']))
+    const { remedy } = parseJsonObject(body) ?? {}
+    const hint = wordRemedy(Object.values(sessionRemedies).find((it) => jsonEqual(it, remedy)))
     throw new ClientError({
       kind: 'refused',
       status,

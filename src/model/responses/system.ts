@@ -69,8 +69,8 @@ export interface ErrorParts extends Problem {
    * The error's stable code. Empty for an error of the engine. A newer daemon may send other codes.
    */
   readonly code: FaultCode | `dashboard/${string}` | ''
-/** The code of `hint`, for a client that does not trust the words of the node that responds. */
-readonly remedy?: Remedy
+  /** The code of `hint`, for a client that does not trust the words of the node that responds. */
+  readonly remedy?: Remedy
 }
 
 /** The body of an error. Docker's clients read `message`, which is Swarm's if Swarm has the error. */

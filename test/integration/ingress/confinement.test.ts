@@ -203,7 +203,7 @@ describe('a confined ingress', { skip: chosen === null && 'needs root' }, () => 
     writeFileSync(path, new TestCluster().ca.caCertificatePem, { mode: 0o600 })
     const [uid, report] = (await runConfined(script, env)) as [number, string]
     assert.equal(uid, 0)
-    assert.match(report, /cannot read \S+roots.pem \(try: chmod/)
+    assert.match(report, /cannot read \S+roots.pem","remedy":\{"code":"openPath"/)
     chmodSync(path, 0o644)
     const [confinedUid, , isRead] = (await runConfined(script, env)) as unknown[]
     assert.deepEqual([confinedUid, isRead], [user.uid, true])

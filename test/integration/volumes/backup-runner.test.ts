@@ -19,6 +19,7 @@ import { gzipSync } from 'node:zlib'
 import { silentLog } from '#mesh/base/log.ts'
 import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import type { Restic, ResticSnapshot, ResticSource } from '#node/backup/restic.ts'
 import { BackupRunner } from '#node/backup/run/backup-runner.ts'
 import type { StateFile } from '#node/backup/run/run-context.ts'
@@ -174,7 +175,9 @@ test('a backup has what the task wrote until its pause, and none counts after an
   home.task.onPause = () => home.write('final')
   assert.equal((await home.run()).Result, 'succeeded')
   home.task.isThawedEarly = true
-  assert.match((await home.run()).Error ?? '', /did not end within a pause.*mesh.backup.dump/)
+  const overlong = await home.run()
+  assert.match(overlong.Error ?? '', /did not end within a pause/)
+  assert.deepEqual(overlong.Remedy, dataRemedies.avoidPause)
   Object.assign(home.task, { isThawedEarly: false, onPause: () => (home.task.isPaused = false) })
   assert.match((await home.run()).Error ?? '', /started or stopped during the copy/)
   assert.deepEqual(home.contents(), ['final'])

@@ -6,6 +6,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { advise, namedRemedy } from '#model/remedies.ts'
+import { localRemedy } from '#node/host/system-traits.ts'
 import { planFinalCopy, takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
 import { removeTree } from '#node/copy/programs.ts'
@@ -36,7 +38,7 @@ test('a node without rsync names the package', async (context) => {
     fault: {
       code: 'volume/copy-failed',
       reason: 'rsync is not installed',
-      hint: 'apt-get install rsync',
+      ...advise(localRemedy(namedRemedy('install', 'rsync'))),
     },
   })
 })

@@ -149,9 +149,9 @@ export class BackupRunner implements AsyncDisposable {
       const fields = { action, target: item.Target, repository: item.Name, result: result.Result }
       if (result.Error === undefined) log.info(fields, 'backup run ended')
       else {
-const reason = withRemedy(result.Error, wordRemedy(runErrorOf(result)?.Remedy))
-log.warn({ ...fields, task: item.Run.ID, reason }, 'backup run failed')
-}
+        const reason = withRemedy(result.Error, wordRemedy(runErrorOf(result)?.Remedy))
+        log.warn({ ...fields, task: item.Run.ID, reason }, 'backup run failed')
+      }
       report(item, result)
     }
   }

@@ -109,7 +109,10 @@ export class ProcessAccess implements TaskAccess {
     throw ended.aborted ? taskNotRunning() : notListening(port)
   }
 
-  #refusalOf({ Terminal, User }: ExecSpec): { reason: string; hint?: string; remedy?: Remedy } | null {
+  #refusalOf({
+    Terminal,
+    User,
+  }: ExecSpec): { reason: string; hint?: string; remedy?: Remedy } | null {
     if (!this.#task.allowsCommands) {
       const reason = 'this node runs its tasks without isolation, and does not allow commands'
       return {
@@ -118,10 +121,16 @@ export class ProcessAccess implements TaskAccess {
       }
     }
     if (Terminal !== null) {
-      return { reason: 'the process runtime has no terminals', ...advise(sessionRemedies.omitTerminal) }
+      return {
+        reason: 'the process runtime has no terminals',
+        ...advise(sessionRemedies.omitTerminal),
+      }
     }
     if (User === '') return null
-    return { reason: 'the process runtime cannot change the user', ...advise(sessionRemedies.omitUser) }
+    return {
+      reason: 'the process runtime cannot change the user',
+      ...advise(sessionRemedies.omitUser),
+    }
   }
 }
 

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
 import { updateVolume, volumesOf, type Volume } from '#model/volumes/volume.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { succeeded } from '#test/support/meshctl.ts'
 import { VolumeCluster } from './volume-cluster.ts'
@@ -30,7 +31,7 @@ test('a move takes the volumes of one task, and its command waits for the result
   const move = (change: (body: Volume) => Volume) =>
     runUntil(cluster, ['volume', 'move', 'v1', 'n3'], /^v1, v2: moving to n3/, change)
 
-  const failed = await move((body) => failTransfer(body, 'no space (try: free some space)', ''))
+  const failed = await move((body) => failTransfer(body, 'no space', '', dataRemedies.freeSpace))
   assert.equal(failed.code, 1)
   assert.match(failed.err, /move of v1, v2 to n3 failed.*\nwhy: "no space"\ntry: free some space\n/)
 

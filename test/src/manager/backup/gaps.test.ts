@@ -12,6 +12,9 @@ import { getBody } from '#model/catalog-object.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { listPerNodeCopies } from '#model/volumes/copies.ts'
 import { unstoredVolume } from '#model/volumes/volume.ts'
+import { formatCause } from '#mesh/base/mesh-error.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 
 const minute = 60_000
@@ -271,7 +274,8 @@ describe('a failed upload', () => {
     const oldest = cluster.repository('data').Backups[1]?.ID ?? assert.fail()
     const full = {
       Result: 'failed',
-      Error: 'it is full (try: more space)',
+      Error: 'it is full',
+      Remedy: dataRemedies.freeSpace,
       Upload: 'full',
     } as const
     cluster.reportRun('data', { ...full, Removed: [oldest] })
@@ -281,8 +285,8 @@ describe('a failed upload', () => {
     cluster.reportRun('data', full)
     cluster.reportRun('data', { Result: 'failed', Error: 'no room could be made' })
     assert.deepEqual(
-      [cluster.running, cluster.report('data').Problem],
-      [[], 'it is full; no room could be made (try: more space)'],
+      [cluster.running, readBackupProblem(cluster.report('data'))],
+      [[], { why: '"it is full; no room could be made"', hint: 'free some space' }],
     )
   })
 })
@@ -296,7 +300,10 @@ test('a target whose node was removed says so, and follows a machine that joins 
   cluster.settle(minute)
   cluster.put('node', cluster.node(1), body, cluster.catalog.get('node', cluster.node(1))?.claims)
   cluster.settle()
-  assert.match(cluster.report('cluster').Problem ?? '', /n3, .* was removed .*target update spare/)
+  assert.match(
+    formatCause(readBackupProblem(cluster.report('cluster'))),
+    /n3, .* was removed .*target update spare/,
+  )
   cluster.put('node', 'joined', body)
   cluster.settle()
   assert.equal(backupTargetByName(cluster.catalog, 'spare')?.StoreNode, 'joined')

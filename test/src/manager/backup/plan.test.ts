@@ -11,6 +11,7 @@ import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { rowOf } from '#model/kinds.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
+import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { probeTargets } from '#node/backup/probe-targets.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
@@ -19,7 +20,7 @@ import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 const minute = 60_000
 const hour = 60 * minute
 const day = 24 * hour
-const failure = { Result: 'failed', Error: 'no route (try: see `meshctl doctor`)' } as const
+const failure = { Result: 'failed', Error: 'no route', Remedy: dataRemedies.seeDoctor } as const
 
 /** The service `db` with the volume `data` on the second node, whose first backup has started. */
 function started(labels: Record<string, string> = {}): BackupCluster {
@@ -349,7 +350,11 @@ describe('doctor', () => {
     const base = examinationOf({ view: mesh.view(), nowMs })
     const observation = {
       backupProblems: [
-        { target: 'offsite', text: 'rclone is not installed (try: apt-get install rclone)' },
+        {
+          target: 'offsite',
+          text: 'rclone is not installed',
+          remedy: namedRemedy('install', 'rclone'),
+        },
       ],
     }
     const nodes = ['manager', 'manager', 'worker'].map((role, at) => {
@@ -359,7 +364,7 @@ describe('doctor', () => {
     const [finding, ...others] = backupsCheck.findings({ ...base, nodes }, null as never)
     assert.deepEqual(
       [finding?.nodes, finding?.hint, others],
-      [['n1', 'n2'], 'apt-get install rclone', []],
+      [['n1', 'n2'], 'apt install rclone', []],
     )
   })
 

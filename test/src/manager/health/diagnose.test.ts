@@ -19,6 +19,7 @@ import {
 import { describeStatus, type Finding } from '#model/diagnosis/report.ts'
 import { transitionOf } from '#model/diagnosis/transition.ts'
 import { nodeById } from '#model/node.ts'
+import { hostRemedies } from '#model/remedies.ts'
 import { HomeCluster } from '#test/src/manager/homes/home-cluster.ts'
 import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
@@ -191,9 +192,12 @@ test('no text of a worker becomes a remedy, or a line of the report', () => {
   }
 })
 
-test("a worker's error selects a known remedy, and is quoted", () => {
-  const observation = observationOf('/dev/net/tun is missing (try: modprobe tun)')
-  const { Findings } = reportOf({ size: 4, observations: { n4: { kernel: observation.kernel } } })
+test("a worker's error is quoted, and its remedy is worded", () => {
+  const kernel = {
+    ...observationOf('/dev/net/tun is missing').kernel,
+    overlayRemedy: hostRemedies.loadTun,
+  }
+  const { Findings } = reportOf({ size: 4, observations: { n4: { kernel } } })
   const finding = Findings.find(({ Problem }) => Problem.includes('overlay networks are not'))
   assert.match(finding?.Problem ?? '', /: "\/dev\/net\/tun is missing"$/)
   assert.equal(finding?.Remedy, 'modprobe tun')
@@ -210,7 +214,14 @@ test('the protections of each ingress are listed, and only an unwanted root is a
   const observations = {
     n1: { ingress: { ...confined, hasRestrictedRings: true } },
     n2: { ingress: { ...confined, hasLandlock: false } },
-    n3: { ingress: { ...confined, uid: 0, error: 'it lacks a right (try: grant that)' } },
+    n3: {
+      ingress: {
+        ...confined,
+        uid: 0,
+        error: 'it lacks a right',
+        remedy: hostRemedies.grantCapability,
+      },
+    },
     n4: { ingress: { ...confined, uid: 0, isMeantConfined: false } },
   }
   const { Checks, Findings } = reportOf({ size: 4, observations })

@@ -2,9 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { diagnoseMachine } from '#manager/health/machine-rules.ts'
 import { kernelProblems } from '#manager/health/node-rules.ts'
-import { withRemedy } from '#mesh/base/mesh-error.ts'
-import { adaptHint } from '#model/host-traits.ts'
 import type { MachineObservation } from '#model/diagnosis/observations.ts'
+import { hostRemedies, namedRemedy } from '#model/remedies.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 const kernel = { overlayError: null, secretsError: null, lacksForwarding: false, conntrackUsage: 0 }
@@ -54,13 +53,17 @@ test('a discarded memory limit is reported for the services that have a limit', 
   assert.match(finding?.hint ?? '', /cgroup_enable=memory/)
 })
 
-test('a remedy that a node has adapted to its host reaches the operator unchanged', () => {
-  for (const [trait, hint, expected] of [
-    ['container', 'modprobe tun', /^pass the device into this container/],
-    ['dnf', 'apt install conntrack iproute2', /^dnf install conntrack-tools iproute$/],
+test('a remedy is adapted once to the host of its node', () => {
+  for (const [trait, remedy, expected] of [
+    ['container', hostRemedies.loadTun, /^pass the device into this container/],
+    [
+      'dnf',
+      namedRemedy('install', 'conntrack', 'iproute2'),
+      /^dnf install conntrack-tools iproute$/,
+    ],
   ] as const) {
-    const overlayError = withRemedy('it is missing', adaptHint(hint, [trait]))
-    assert.match(remediesOf({ traits: [trait], kernel: { ...kernel, overlayError } }), expected)
+    const error = { overlayError: 'it is missing', overlayRemedy: { ...remedy, traits: [trait] } }
+    assert.match(remediesOf({ traits: [trait], kernel: { ...kernel, ...error } }), expected)
   }
 })
 

@@ -6,6 +6,7 @@ import { putOrder } from '#model/certificates/acme-order.ts'
 import { edgeId } from '#model/cluster/edge.ts'
 import type { ServiceSpec, TaskSpec, TaskState } from '#model/docker.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { namedRemedy, type Remedy } from '#model/remedies.ts'
 import { lastLineOf } from '#node/containers/container-engine.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
@@ -357,11 +358,11 @@ test('a failed backup is reported without the output of its program', async () =
 })
 
 /** Returns the remedy of the message about a backup that has failed with `Error`. */
-async function remedyAfter(Error: string): Promise<string | undefined> {
+async function remedyAfter(Error: string, remedy?: Remedy): Promise<string | undefined> {
   const cluster = new NotifiedCluster()
   const times = { Schedule: '@daily', TimeZone: 'UTC' }
   cluster.put('backup-target', 'nas', { Name: 'nas', Address: 's3:host/a', ...times })
-  const Outcomes = { backup: { Result: 'failed', Error } }
+  const Outcomes = { backup: { Result: 'failed', Error, ...(remedy && { Remedy: remedy }) } }
   const repository = { Target: 'nas', Name: 'cluster', Backups: [], Outcomes }
   cluster.put('backup-repository', 'nas/cluster', repository)
   await cluster.run(10)
@@ -374,13 +375,13 @@ test("the error of a backup selects one of meshd's remedies, and never adds advi
   for (const error of [
     `${dumped} (try: run canary-from-the-container on a manager)`,
     `${dumped} ${lastLineOf('(try: apt-get install restic)')}`,
-    'restic is not installed (try: apt-get install restic; canary)',
+    'restic is not installed (try: apt install restic)',
     'no room:\nTry: canary',
   ]) {
     assert.match((await remedyAfter(error)) ?? '', /; correct the cause; then run/)
   }
-  const honest = await remedyAfter('restic is not installed (try: apt-get install restic)')
-  assert.match(honest ?? '', /; apt-get install restic; then run/)
+  const honest = await remedyAfter('restic is not installed', namedRemedy('install', 'restic'))
+  assert.match(honest ?? '', /; apt install restic; then run/)
 })
 
 test('a certificate is reported when its renewal keeps failing, and again when it expires', async () => {

@@ -59,7 +59,7 @@ const faults: readonly [string, (cluster: FakeCluster) => void, RegExp][] = [
       block(cluster, { n1: ['n2'], n3: ['n2'] })
       report(cluster, 'n2', { portConflicts: { 4789: 'another program listens there' } })
     },
-    /4789\/tcp: another program listens there/,
+    /4789\/tcp: "another program listens there"/,
   ],
 ]
 for (const [name, inject, reason] of faults) {

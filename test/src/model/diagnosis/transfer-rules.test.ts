@@ -30,9 +30,6 @@ const ended = (minutes: number, error: string): string =>
   findingsOf({ LastTransfer: { ...common, EndedAt: ago(minutes), Error: error } })
 
 test('a failed move is reported for a day, unless it was cancelled', () => {
-  assert.equal(
-    ended(5, 'no space (try: free some space)'),
-    'warning: the move of volume data to n3 failed: "no space"',
-  )
+  assert.equal(ended(5, 'no space'), 'warning: the move of volume data to n3 failed: "no space"')
   assert.deepEqual([ended(25 * 60, 'no space'), ended(5, cancelledError)], ['', ''])
 })

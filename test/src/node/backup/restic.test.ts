@@ -49,7 +49,7 @@ test("a repository's password is the HMAC-SHA-256 of its name (RFC 4231, case 2)
 
 test('a node without restic names the package', async (t) => {
   fakeRestic(t, null)
-  await assert.rejects(resticOf(repository).exists(), /apt-get install restic/)
+  await assert.rejects(resticOf(repository).exists(), /apt install restic/)
 })
 
 test('passwords reach restic only as variables', async (t) => {
