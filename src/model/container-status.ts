@@ -76,3 +76,6 @@ export interface LogLine {
  */
 export const maxImageVolumes = 8
 export const imageVolumePattern: RegExp = /^\/\P{Cc}{0,120}$/u
+
+/** The length at which `lastLine` and `healthOutput` are cut. */
+export const maxLastLineLength = 200

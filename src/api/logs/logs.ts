@@ -1,10 +1,12 @@
 // Handlers for service and task logs, which merge the output of tasks on all nodes.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { getBody } from '#model/catalog-object.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
 import type { LogQuery } from '#model/container-status.ts'
 import type { TaskSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
+import { OutputMask, outputMaskOf } from '#model/secrets/output-mask.ts'
 import { compareTaskStates, taskById, tasksOfService, type TaskView } from '#model/task.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import { findRequestedService } from '../server/lookup.ts'
@@ -48,9 +50,21 @@ export const taskLogs: ApiHandler<'GET /tasks/{}/logs'> = async (context, reques
   await streamLogs(context, request, {
     query,
     isRaw: hasTerminal(body.Spec),
+    mask: requestedMask(view, request, body.Spec),
     tasks: ({ catalog }) => [taskById(catalog, id) ?? []].flat(),
     isActive: ({ catalog }) => taskById(catalog, id)?.hasEnded === false,
   })
+}
+
+/** Returns the mask that `masked=1` asks for. A reader could test its guesses of a secret with a mask of secrets. */
+function requestedMask(
+  { catalog }: ClusterView,
+  { query, caller }: RequestContext,
+  { ContainerSpec }: TaskSpec,
+): OutputMask | undefined {
+  if (!queryFlag(query, 'masked')) return undefined
+  const isReader = caller.kind === 'user' && getBody(catalog, 'user', caller.id)?.Role === 'reader'
+  return isReader ? new OutputMask(ContainerSpec.Env) : outputMaskOf(catalog, ContainerSpec)
 }
 
 const hasTerminal = ({ ContainerSpec }: TaskSpec): boolean => ContainerSpec.TTY === true
@@ -62,6 +76,7 @@ interface LogSelection {
    * Docker sends without frames.
    */
   readonly isRaw: boolean
+  readonly mask?: OutputMask | undefined
   readonly tasks: (view: ClusterView) => readonly TaskView[]
   /** Whether more tasks can still appear. */
   readonly isActive: (view: ClusterView) => boolean
@@ -84,7 +99,10 @@ async function streamLogs(
   for await (const line of reader.lines()) {
     const timestamp = hasTimestamps ? `${line.at} ` : ''
     const details = hasDetails ? `${reader.detailsOf(line)} ` : ''
-    const message = Buffer.concat([Buffer.from(timestamp + details), line.text])
+    const text = selection.mask
+      ? Buffer.from(selection.mask.apply(Buffer.from(line.text).toString()))
+      : line.text
+    const message = Buffer.concat([Buffer.from(timestamp + details), text])
     const stream = line.stream === 'stdout' ? 'stdout' : 'stderr'
     const chunk = selection.isRaw ? message : encodeLogFrame(stream, message)
     if (!(await writeChunk(res, chunk))) return

@@ -191,6 +191,7 @@ export class TaskController {
       targetPorts: this.#ports.targetPorts,
       hasOverlays: this.#overlays !== null,
       hasSecrets: (task.body.Spec.ContainerSpec.Secrets ?? []).length > 0,
+      env: task.body.Spec.ContainerSpec.Env,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
       requests: this.#ports.requests,

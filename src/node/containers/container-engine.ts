@@ -1,3 +1,4 @@
+import { maxLastLineLength } from '#model/container-status.ts'
 import { asData } from '#mesh/base/mesh-error.ts'
 import type { ContainerSettings, Driver } from '#model/container-spec.ts'
 import type { ContainerStatus, LogLine, LogQuery } from '#model/container-status.ts'
@@ -211,8 +212,6 @@ export function identityEnv({ identity }: ContainerRequest): Readonly<Record<str
     MESH_SERVICE: identity.service,
   }
 }
-
-const maxLastLineLength = 200
 
 /** Returns the last non-blank line of a container's output, shortened to fit a table, or null. */
 export function lastLineOf(text: string): string | null {

@@ -25,6 +25,7 @@ import {
   resultOfExit,
   shutdown,
   unhealthy,
+  withMaskedOutput,
   withoutOutput,
   type TaskResult,
 } from './task-result.ts'
@@ -85,6 +86,8 @@ export interface TaskMachineOptions {
   readonly hasOverlays?: boolean
   /** Whether the task receives secrets. Its output then stays out of its status. */
   readonly hasSecrets?: boolean
+  /** The task's variables, whose values stay out of its status. */
+  readonly env?: readonly string[] | undefined
   /** The TCP target ports. Each gets traffic once it has accepted a connection. */
   readonly probedPorts: readonly number[]
   /** The ports that the predecessor served. The task is not `running` until all of them accept. */
@@ -586,7 +589,8 @@ export class TaskMachine {
     if (container === null) return this.#onMissing()
     const isRestarted = wasRestarted(this.#container, container)
     this.#container = container
-    const shown = this.#options.hasSecrets === true ? withoutOutput(container) : container
+    const { hasSecrets, env } = this.#options
+    const shown = hasSecrets === true ? withoutOutput(container) : withMaskedOutput(container, env)
     if (!container.running) {
       const result = this.#shouldStop ? this.#requestedResult() : resultOfExit(shown)
       return this.#terminate(this.#pendingResult ?? result)

@@ -1,4 +1,5 @@
-import type { ContainerStatus } from '#model/container-status.ts'
+import { maxLastLineLength, type ContainerStatus } from '#model/container-status.ts'
+import { OutputMask } from '#model/secrets/output-mask.ts'
 import type { TaskErrorCode } from '#model/observed.ts'
 import { withRemedy, type Cause } from '#mesh/base/mesh-error.ts'
 
@@ -57,6 +58,21 @@ export const withoutOutput = (container: ContainerStatus): ContainerStatus => ({
   ...(container.lastLine !== undefined && { lastLine: 'see `meshctl service logs`' }),
   ...(container.healthOutput !== undefined && { healthOutput: 'see `docker inspect` on its node' }),
 })
+
+/** Masks the values of a task's variables in what its container printed. */
+export function withMaskedOutput(
+  container: ContainerStatus,
+  env?: readonly string[],
+): ContainerStatus {
+  const { lastLine, healthOutput } = container
+  const masked = (line: string): string =>
+    new OutputMask(env).apply(line, line.length === maxLastLineLength)
+  return {
+    ...container,
+    ...(lastLine !== undefined && { lastLine: masked(lastLine) }),
+    ...(healthOutput !== undefined && { healthOutput: masked(healthOutput) }),
+  }
+}
 
 /** The result of a task whose container is missing, although the agent did not remove it. */
 export const containerRemoved: TaskResult = failed('its container was removed outside of meshd')

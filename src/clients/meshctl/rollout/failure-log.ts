@@ -98,9 +98,11 @@ function formatExcerpt(lines: readonly TimedLine[]): string {
   ].join('')
 }
 
-async function readLastLines({ client }: Session, id: string): Promise<TimedLine[]> {
+async function readLastLines({ client, io }: Session, id: string): Promise<TimedLine[]> {
   using limit = deadline(systemClock, readTimeoutMs)
-  const options = { tail: `${maxReadLines}`, timestamps: true }
+  // Without a terminal, the lines go to a log that strangers may read. Some CI runners give a job a terminal.
+  const masked = !io.isTerminal || Boolean(io.env['CI'])
+  const options = { tail: `${maxReadLines}`, timestamps: true, masked }
   const chunks: Uint8Array[] = []
   let bytes = 0
   for await (const { message } of client.logs({ kind: 'task', id }, options, limit.signal)) {

@@ -29,6 +29,9 @@ export type TimeRange = { readonly since?: string | undefined; readonly until?: 
 
 export type LogOptions = TimeRange & { readonly tail?: string | undefined } & {
   readonly [Name in 'stdout' | 'stderr' | 'follow' | 'timestamps' | 'details']?: Flag
+} & {
+  /** For the log of a task: masks the values of its variables and secrets. */
+  readonly masked?: Flag
 }
 
 export type RotationQuery = {

@@ -527,6 +527,19 @@ test('the error of a task with secrets includes none of its output', () => {
   )
 })
 
+test('the error of a task has its output without the values of its variables', () => {
+  const options = { ...portless, env: ['DATABASE_URL=postgres://app:correct-horse@db'] }
+  runSteps(options, toCreating, toStarting, [
+    { kind: 'started', container: exited(1, 'cannot connect to postgres://app:correct-horse@db') },
+    'failed (task: non-zero exit (1): cannot connect to ${DATABASE_URL})',
+  ])
+  const start = '.'.repeat(190)
+  runSteps(options, toCreating, toStarting, [
+    { kind: 'started', container: exited(1, `${start}correct-ho`) },
+    `failed (task: non-zero exit (1): ${start}\${DATABASE_URL})`,
+  ])
+})
+
 test('an early health check makes a task run only together with an open port', () => {
   const early: ContainerStatus = { ...up, health: 'healthy', isHealthyEarly: true }
   const toClosedPort = [
