@@ -30,6 +30,7 @@ export const filteredPortsSchema: z.ZodType<FilteredPort[]> = z
       state: z.enum(portStates),
       closedBy: z.array(ownerSchema).max(32),
       isDialable: z.boolean(),
+      bypassesDockerUser: z.literal(true).exactOptional(),
     }),
   )
   .max(maxFilteredPorts)
@@ -40,13 +41,18 @@ function parsePorts(list: string | null): string[] {
   throw badRequest(`ports must list at most ${maxFilteredPorts} ports, such as 80/tcp,53/udp`)
 }
 
-/** `GET /mesh/doctor/firewall?ports=LIST`: what each node's firewall does with these ports, or with those of its ingress. */
+/** Reads the target port of each asked port. 0 means that it is not known. */
+const parseTargets = (list: string | null): number[] =>
+  (list ?? '').split(',', maxFilteredPorts).map((it) => Number.parseInt(it) || 0)
+
+/** `GET /mesh/doctor/firewall?ports=LIST&targets=LIST`: what each node's firewall does with these ports, or with those of its ingress. */
 export const sendFirewalls: ApiHandler<'GET /mesh/doctor/firewall'> = async (context, request) => {
   const ports = parsePorts(request.query.get('ports'))
+  const targets = parseTargets(request.query.get('targets'))
   const { reports } = await context.fanOut.collect({
-    path: `/mesh/doctor/firewall/self?ports=${ports.join(',')}`,
+    path: `/mesh/doctor/firewall/self?ports=${ports.join(',')}&targets=${targets.join(',')}`,
     schema: filteredPortsSchema,
-    local: () => observeFilteredPorts(observedPartsOf(context), ports),
+    local: () => observeFilteredPorts(observedPartsOf(context), ports, targets),
   })
   const firewalls = [...reports].map(([NodeID, Ports]) => ({ NodeID, Ports }))
   sendJson(request, 200, firewalls)
@@ -57,5 +63,6 @@ export const sendOwnFirewall: ApiHandler<'GET /mesh/doctor/firewall/self'> = asy
   request,
 ) => {
   const ports = parsePorts(request.query.get('ports'))
-  sendJson(request, 200, await observeFilteredPorts(observedPartsOf(context), ports))
+  const targets = parseTargets(request.query.get('targets'))
+  sendJson(request, 200, await observeFilteredPorts(observedPartsOf(context), ports, targets))
 }

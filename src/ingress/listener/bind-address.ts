@@ -67,7 +67,10 @@ export function bindAddressesOf(
 ): BindAddress[] {
   const addresses = new Map<string, BindAddress>()
   for (const { protocol, port, options } of listeners) {
-    const hosts = options.listen.length > 0 ? withoutCovered(options.listen) : [node.listen]
+    const hosts =
+      options.listen.length > 0
+        ? withoutCovered(options.listen.flatMap((host) => narrowed(host, node.listen)))
+        : [node.listen]
     const bindHosts =
       protocol === 'udp' ? hosts.flatMap((host) => expandWildcard(host, node.local)) : hosts
     for (const host of bindHosts) {
@@ -76,6 +79,12 @@ export function bindAddressesOf(
     }
   }
   return [...addresses.values()]
+}
+
+/** Keeps `0.0.0.0` within the node's `publish-addr`. In a Compose file it only rules out IPv6. */
+function narrowed(host: string, publishAddr: string): string[] {
+  if (host !== '0.0.0.0' || publishAddr === '::') return [host]
+  return publishAddr.includes(':') ? [] : [publishAddr]
 }
 
 /** Drops the addresses that a wildcard in the list covers: binding both fails with `EADDRINUSE`. */

@@ -10,7 +10,7 @@ import {
 } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf } from '#model/formats/words.ts'
-import { describeClosed } from '#model/diagnosis/filtered-port.ts'
+import { describeClosed, dockerUserRemedy } from '#model/diagnosis/filtered-port.ts'
 import { dnsPort } from '#model/network.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -184,6 +184,15 @@ function* portProblems(
     const { what, remedy } = describeClosed(blocked)
     const hint = `${remedy}; if a port is not for everyone, add a rule for it that names its clients`
     yield { severity: 'warning', what: `${what}, so clients cannot connect`, hint }
+  }
+
+  const unguarded = observation.filteredPorts?.filter((it) => it.bypassesDockerUser) ?? []
+  if (unguarded.length > 0) {
+    yield {
+      severity: 'warning',
+      what: `a rule in DOCKER-USER would close ${listOf(unguarded.map(({ port }) => port))} for a container, but anyone can reach it through meshd`,
+      hint: `${dockerUserRemedy}; if the port is for everyone, let it pass DOCKER-USER too`,
+    }
   }
 
   const cutOff = bound.filter(({ taskError }) => taskError !== null)

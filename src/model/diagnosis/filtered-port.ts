@@ -34,7 +34,13 @@ export interface FilteredPort {
   readonly closedBy: readonly FilterOwner[]
   /** Whether a client may test the port: it is TCP, is on every address, and wakes no service. */
   readonly isDialable: boolean
+  /** Set if clients may get through, although the chain DOCKER-USER would keep them from a container. */
+  readonly bypassesDockerUser?: true
 }
+
+/** How to close a port that `bypassesDockerUser`. */
+export const dockerUserRemedy =
+  "add the same rule to the chain INPUT, which meshd's ports pass, or publish the port on 127.0.0.1"
 
 /** An entry of `GET /mesh/doctor/firewall`. A node that has not responded has no entry. */
 export interface NodeFirewall {

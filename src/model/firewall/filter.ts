@@ -10,6 +10,8 @@ export interface FirstPacket {
   readonly device: string
   /** Its destination. */
   readonly address: string
+  /** For a packet that Docker forwards to a container: its destination before the translation. */
+  readonly original?: { readonly address: string; readonly port: number }
 }
 
 /**

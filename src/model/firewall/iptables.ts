@@ -1,5 +1,5 @@
 // Parses the output of `iptables -S`.
-import { matchAddress, matchDevice, negate } from './filter.ts'
+import { matchAddress, matchDevice, negate, stateOf } from './filter.ts'
 import type {
   PacketCondition,
   PacketFilter,
@@ -24,6 +24,7 @@ const matchers: Readonly<Record<string, OptionMatcher>> = {
   '-p': ([name], { protocol }) => name === protocol,
   '-i': ([pattern = ''], packet) => matchDevice(pattern, packet),
   '-d': ([range = ''], packet) => matchAddress(range, packet),
+  '-o': ([pattern = '']) => /^(?:docker|br-)/.test(pattern),
   '-s': onlyOthers,
   '-f': () => false,
   '--src-range': onlyOthers,
@@ -33,8 +34,14 @@ const matchers: Readonly<Record<string, OptionMatcher>> = {
   '--dport': hasPort,
   '--dports': hasPort,
   '--state': isNew,
-  '--ctstate': isNew,
-  '--dst-type': ([types = '']) => types.split(',').includes('LOCAL'),
+  '--ctstate': (values, packet) =>
+    isNew(values, packet) || (packet.original !== undefined && /\bDNAT\b/.test(values[0] ?? '')),
+  '--ctdir': ([direction]) => direction === 'ORIGINAL',
+  '--ctorigsrc': onlyOthers,
+  '--ctorigdst': ([range = ''], packet) => matchAddress(range, { ...packet, ...packet.original }),
+  '--ctorigdstport': (values, packet) => hasPort(values, { ...packet, ...packet.original }),
+  '--dst-type': ([types = ''], { original }) =>
+    types.split(',').includes(original ? 'UNICAST' : 'LOCAL'),
   '--tcp-flags': ([mask = '', set]) => set === (mask.includes('SYN') ? 'SYN' : 'NONE'),
   // The client is within every rate limit.
   '--limit': always,
@@ -62,6 +69,23 @@ export function parseIptables(listing: string): PacketFilter {
     if (rule) chains.getOrInsertComputed(chain, () => []).push(rule)
   }
   return { chains, entry: 'INPUT', policy: /^-P INPUT DROP$/m.test(listing) ? 'drop' : 'accept' }
+}
+
+/** The first address of a container on the engine's default bridge. */
+const containerAddress = '172.17.0.2'
+
+/**
+ * Whether the chain DOCKER-USER may keep a client from a container that publishes the packet's port.
+ *
+ * @param filter - The result of `parseIptables`.
+ */
+export function isClosedByDockerUser(
+  filter: PacketFilter,
+  packet: FirstPacket,
+  targetPort: number,
+): boolean {
+  const forwarded = { ...packet, address: containerAddress, port: targetPort, original: packet }
+  return stateOf({ ...filter, entry: 'DOCKER-USER', policy: 'accept' }, forwarded) !== 'open'
 }
 
 /** Whether ufw's rules decide. Some cloud images reject everything ahead of them. */

@@ -1,7 +1,12 @@
 // Writes the settings of a Compose service that a ServiceSpec has no field for as `mesh.` labels.
 import type { Privileges } from '../container-spec.ts'
 import type { PortConfig } from '../docker.ts'
-import { containerLabelPrefix, type DeviceRequest } from './container-options.ts'
+import {
+  containerOptionsOf,
+  isSameHostPort,
+  containerLabelPrefix,
+  type DeviceRequest,
+} from './container-options.ts'
 
 type Labels = Record<string, string>
 
@@ -74,7 +79,7 @@ function toPrivileges(name: string, value: string, earlier: Privileges): Privile
   return { SELinuxContext: { ...earlier.SELinuxContext, [field]: value.slice(field.length + 1) } }
 }
 
-/** A published port with Compose's `host_ip`. Absent, empty or `0.0.0.0` means every address. */
+/** A published port with Compose's `host_ip`. Absent or empty means every address, and `0.0.0.0` those of IPv4. */
 export interface AddressedPort {
   readonly port: PortConfig
   readonly address?: string | undefined
@@ -96,7 +101,7 @@ export function addressLabels(ports: readonly AddressedPort[]): AddressLabelsRes
   const bindings: string[] = []
   for (const entry of ports) {
     const { port, address = '' } = entry
-    if (isWildcard(address)) continue
+    if (address === '') continue
     const { PublishedPort: published, TargetPort, Protocol } = port
     if (port.PublishMode === 'host') {
       const host = address.includes(':') ? `[${address}]` : address
@@ -114,6 +119,10 @@ export function addressLabels(ports: readonly AddressedPort[]): AddressLabelsRes
       return { kind: 'refused', port: entry, problem }
     }
     const [list = ''] = lists
+    if (list.split(',').includes('::')) {
+      const problem = `port ${published} cannot listen on all IPv6 addresses without IPv4; name an address, leave the address out, or use mode: host`
+      return { kind: 'refused', port: entry, problem }
+    }
     if (list !== '') labels[`mesh.ingress.${published}.listen`] = list
   }
 
@@ -121,7 +130,19 @@ export function addressLabels(ports: readonly AddressedPort[]): AddressLabelsRes
   return { kind: 'labels', labels }
 }
 
-const isWildcard = (address = ''): boolean => ['', '0.0.0.0', '::'].includes(address)
+/** Reads the addresses that `addressLabels` has written for a port. Empty means every address. */
+export function hostAddressesOf(labels: Readonly<Labels>, port: PortConfig): string[] {
+  const { PublishedPort: publishedPort = 0, TargetPort: targetPort, Protocol } = port
+  if (port.PublishMode !== 'host') {
+    return labels[`mesh.ingress.${publishedPort}.listen`]?.split(',') ?? []
+  }
+  const wanted = { publishedPort, targetPort, protocol: Protocol || 'tcp' }
+  const { bindings = [] } = containerOptionsOf(labels)
+  return bindings.filter((it) => isSameHostPort(it, wanted)).map(({ address }) => address)
+}
+
+const isEveryAddress = (addresses: readonly string[]): boolean =>
+  addresses.includes('') || (addresses.includes('0.0.0.0') && addresses.includes('::'))
 
 /** The distinct address lists of an ingress port's protocols. An empty list means every address. */
 function addressesByProtocol(ports: readonly AddressedPort[], published: number): Set<string> {
@@ -132,7 +153,7 @@ function addressesByProtocol(ports: readonly AddressedPort[], published: number)
   return new Set(
     groups.map((group) => {
       const addresses = group.map(({ address = '' }) => address)
-      return addresses.some(isWildcard) ? '' : [...new Set(addresses)].sort().join(',')
+      return isEveryAddress(addresses) ? '' : [...new Set(addresses)].sort().join(',')
     }),
   )
 }

@@ -7,7 +7,7 @@ import { isWildcard } from '#mesh/transport/local-address.ts'
 import { servesEdge } from '#model/cluster/edge-nodes.ts'
 import { edgeSettingsOf } from '#model/cluster/edge.ts'
 import { stateOf, type PacketFilter, type FirstPacket } from '#model/firewall/filter.ts'
-import { isRuledByUfw, parseIptables } from '#model/firewall/iptables.ts'
+import { isClosedByDockerUser, isRuledByUfw, parseIptables } from '#model/firewall/iptables.ts'
 import { inputChainsOf, parseNftables, type InputChain } from '#model/firewall/nftables.ts'
 import { maxFilteredPorts, portStates } from '#model/diagnosis/filtered-port.ts'
 import type { FilteredPort, FilterOwner, PortState } from '#model/diagnosis/filtered-port.ts'
@@ -36,10 +36,12 @@ let reading: Promise<HostFilter[]> | null = null
  * Judges ports by this node's firewall.
  *
  * @param asked - Ports such as `80/tcp`, which need not be open yet. Empty: those of the ingress.
+ * @param targets - The target port of each asked port. The default is that of its tasks, or its own number.
  */
 export async function observeFilteredPorts(
   parts: ObservedParts,
   asked: readonly string[] = [],
+  targets: readonly number[] = [],
 ): Promise<FilteredPort[]> {
   const listeners = new Map(
     parts.routes()?.listeners.map((it) => [`${it.port}/${it.protocol}`, it]),
@@ -70,7 +72,8 @@ export async function observeFilteredPorts(
     const isDialable = isEverywhere && port.endsWith('/tcp') && !wakesService(listener)
     // Without a link, the port is on the loopback interface or on the address of another node.
     const hasClients = isEverywhere || link !== undefined
-    results.push({ port, isDialable, ...judge(hasClients ? filters : [], port, link) })
+    const target = targets[asked.indexOf(port)] || listener?.endpoints[0]?.targetPort
+    results.push({ port, isDialable, ...judge(hasClients ? filters : [], port, link, target) })
     // A firewall can have thousands of rules.
     await setImmediate()
   }
@@ -81,15 +84,23 @@ function judge(
   filters: readonly HostFilter[],
   port: string,
   link: ClientLink | undefined,
-): Pick<FilteredPort, 'state' | 'closedBy'> {
+  targetPort: number | undefined,
+): Pick<FilteredPort, 'state' | 'closedBy' | 'bypassesDockerUser'> {
   const [number, protocol = ''] = port.split('/')
+  const packet = link && { ...link, protocol, port: Number(number) }
   const states = filters.map(({ filter }): PortState =>
-    filter && link ? stateOf(filter, { ...link, protocol, port: Number(number) }) : 'unknown',
+    filter && packet ? stateOf(filter, packet) : 'unknown',
   )
   const closing = filters.filter((_, at) => states[at] === 'blocked' || states[at] === 'restricted')
+
+  const isClosedToContainers = filters.some(
+    ({ filter }) =>
+      filter && packet && isClosedByDockerUser(filter, packet, targetPort ?? packet.port),
+  )
   return {
     state: portStates.find((state) => states.includes(state)) ?? 'open',
     closedBy: closing.map((it) => it.ownerFor(link?.device ?? '')),
+    ...(isClosedToContainers && closing.length === 0 && { bypassesDockerUser: true }),
   }
 }
 

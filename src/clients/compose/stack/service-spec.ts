@@ -56,7 +56,7 @@ export function toServiceSpec(
     diagnostics.warn(positionOf(deploy, 'update_config'), 'ignored: a job has no rolling updates')
   }
 
-  const ports = toPorts(service)
+  const ports = toPorts(service, context.project.isSwarmCompatible)
   const { privileges, labels } = toContainerOptions(service, context)
   const spec = compact<ServiceSpec>({
     Name: serviceName(project, key),
@@ -237,7 +237,10 @@ function toAttachments(
   return sortedBy(attachments, ({ Target }) => Target)
 }
 
-function toPorts(service: ComposeService): {
+function toPorts(
+  service: ComposeService,
+  isSwarmCompatible: boolean,
+): {
   readonly configs: readonly PortConfig[]
   readonly labels: Readonly<Record<string, string>>
 } {
@@ -251,7 +254,9 @@ function toPorts(service: ComposeService): {
         PublishedPort: published || undefined,
         PublishMode: entry.mode || 'ingress',
       })
-      return { port, address: entry.host_ip, at }
+      // Swarm's ports listen on every address of both families.
+      const isDropped = isSwarmCompatible && ['0.0.0.0', '::'].includes(entry.host_ip ?? '')
+      return { port, address: isDropped ? undefined : entry.host_ip, at }
     })
   })
 

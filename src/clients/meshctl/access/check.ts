@@ -6,7 +6,7 @@ import type { AccessPreview, AccessProposal } from '#model/responses/access.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { isConfirmed, printWarnings, type Session } from '../session/session.ts'
 import { previewAccess, printAccessChanges } from './preview.ts'
-import { describeRisk, refusalFor } from './risk-texts.ts'
+import { describeRisk, refusalFor, type NamedRisk } from './risk-texts.ts'
 
 /** How a command differs from the usual check. */
 interface CheckStyle {
@@ -19,6 +19,8 @@ interface CheckStyle {
   readonly isUnattended?: boolean
   /** Throws if the API would refuse the change. It runs first if the command may end without a write. */
   readonly validate?: () => Promise<unknown>
+  /** The risks that the command has found itself. */
+  readonly risks?: readonly NamedRisk[]
 }
 
 /**
@@ -33,7 +35,7 @@ export async function checkChange(
   session: Session,
   proposal: AccessProposal,
   options: object,
-  { listsOn = 'err', isUnattended = false, validate }: CheckStyle = {},
+  { listsOn = 'err', isUnattended = false, validate, risks: own = [] }: CheckStyle = {},
 ): Promise<boolean> {
   const { io } = session
   const flags = new FlagValues(options, io.env)
@@ -47,11 +49,8 @@ export async function checkChange(
   if (stream !== 'none') printAccessChanges(io, lines, stream)
   printWarnings(session, preview)
 
-  const risks = preview.Risks.map(({ ID, Text, Remedy }) => ({
-    id: ID,
-    text: Text,
-    remedy: Remedy,
-  }))
+  const previewed = preview.Risks.map((it) => ({ id: it.ID, text: it.Text, remedy: it.Remedy }))
+  const risks = [...previewed, ...own]
   const open = isUnattended ? [] : risks.filter(({ id }) => !flags.texts('accept')?.includes(id))
   // Standard input has ended if the command has read its file from there.
   const asks = open.length > 0 && !isDryRun && io.isTerminal && !io.input().readableEnded

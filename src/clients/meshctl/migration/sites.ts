@@ -23,6 +23,7 @@ export interface SiteList {
 export interface SitePort {
   readonly port: number
   readonly protocol: string
+  readonly targetPort?: number
   readonly address?: string
 }
 

@@ -8,6 +8,7 @@ import type { Finding } from '#model/diagnosis/report.ts'
 import { listOf } from '#model/formats/words.ts'
 import {
   describeClosed,
+  dockerUserRemedy,
   maxFilteredPorts,
   type FilteredPort,
 } from '#model/diagnosis/filtered-port.ts'
@@ -33,14 +34,19 @@ const dialDelaysMs = [0, 500, 1500]
  * Asks the ready nodes what their firewalls do with ports. A port without a report is `unknown`.
  *
  * @param ports - Such as `80/tcp`. Empty: the ports of each node's ingress.
+ * @param targets - The target ports, by the names in `ports`.
  */
 export async function readFirewalls(
   { client }: Session,
   nodes: readonly ApiNode[],
   ports: readonly string[],
+  targets?: ReadonlyMap<string, number | undefined>,
 ): Promise<PortReach[]> {
   const asked = [...new Set(ports)].slice(0, maxFilteredPorts)
-  const query = { ports: asked.join(',') }
+  const query = {
+    ports: asked.join(','),
+    targets: asked.map((it) => targets?.get(it) ?? 0).join(','),
+  }
   const firewalls = await client
     .call('GET /mesh/doctor/firewall', { query })
     .catch((error: unknown) => {
@@ -58,6 +64,18 @@ export async function readFirewalls(
   return nodes
     .filter(({ Status }) => Status.State === 'ready')
     .flatMap((node) => (reports.get(node.ID) ?? unknown).map((it) => ({ ...it, node })))
+}
+
+/** Returns a risk for each port that a rule in DOCKER-USER would close for a container. */
+export function dockerUserRisks(
+  reaches: readonly PortReach[],
+): { id: `guard:${string}`; text: string; remedy: string }[] {
+  const unguarded = reaches.filter((it) => it.bypassesDockerUser)
+  return [...Map.groupBy(unguarded, ({ port }) => port)].map(([port, same]) => ({
+    id: `guard:port/${port}:DOCKER-USER`,
+    text: `on ${listOf(same.map(({ node }) => nodeName(node)))}, a rule in DOCKER-USER would close ${port} for a container, but meshd's ports do not pass that chain`,
+    remedy: dockerUserRemedy,
+  }))
 }
 
 /** Like `readFirewalls`. If meshctl runs on another machine, it also connects to the ports. */

@@ -23,6 +23,7 @@ import { waitOptions, withRouteCheck } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
 import { withExposedPorts } from './exposed-ports.ts'
+import { findPortRisks } from './port-risks.ts'
 import { resolveImages } from './resolve-images.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
@@ -93,7 +94,9 @@ export async function deployStack(
 
   const lines = describePlan(plan, { prunes })
   if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
-  if (!(await checkChange(session, proposalOf(plan, prunes), options, { listsOn: 'out' }))) return
+  const risks = await findPortRisks(session, stack, plan, state)
+  const style = { listsOn: 'out', risks } as const
+  if (!(await checkChange(session, proposalOf(plan, prunes), options, style))) return
 
   await prepare(session, plan, prunes)
   const changed = stack.data.filter(({ kind, name }) =>

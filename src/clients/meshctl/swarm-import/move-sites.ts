@@ -24,9 +24,14 @@ const isInHostMode = (spec: ServiceSpec): boolean =>
 function sitePortsOf({ Spec, Endpoint, places }: MovingService, { here }: BothSides): SitePort[] {
   const nodes = here.nodes.filter((node) => hostsIn(places).includes(hostOf(node)))
   return (Endpoint?.Ports ?? portsOf(Spec)).flatMap(
-    ({ PublishedPort: port, Protocol: protocol = 'tcp', PublishMode }) => {
+    ({
+      PublishedPort: port,
+      Protocol: protocol = 'tcp',
+      TargetPort,
+      PublishMode,
+    }): SitePort | SitePort[] => {
       if (!port || places.length === 0) return []
-      if (PublishMode !== 'host') return { port, protocol }
+      if (PublishMode !== 'host') return { port, protocol, targetPort: TargetPort }
       return nodes.map(({ Status }) => ({ port, protocol, address: Status.Addr }))
     },
   )

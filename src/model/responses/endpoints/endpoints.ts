@@ -223,7 +223,10 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/tap': { query: TapQuery }
   'GET /mesh/watch': object
   'GET /mesh/doctor': { response: DoctorReport }
-  'GET /mesh/doctor/firewall': { query: { ports?: string }; response: readonly NodeFirewall[] }
+  'GET /mesh/doctor/firewall': {
+    query: { ports?: string; targets?: string }
+    response: readonly NodeFirewall[]
+  }
   'GET /mesh/debug/state': { response: RedactedObject[] }
   'GET /mesh/debug/nodes/{}': { response: extensions.NodeFiles }
   'GET /mesh/settings': { response: ApiSettings }
@@ -303,7 +306,10 @@ export interface Endpoints extends DataEndpoints {
 
   // Nodes call these endpoints on each other, and check each response with a schema.
   'GET /mesh/audit/self': { query: requests.AuditQuery; response: readonly AuditEntry[] }
-  'GET /mesh/doctor/firewall/self': { query: { ports?: string }; response: readonly FilteredPort[] }
+  'GET /mesh/doctor/firewall/self': {
+    query: { ports?: string; targets?: string }
+    response: readonly FilteredPort[]
+  }
   'GET /mesh/doctor/self': {
     query: { index?: number }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }

@@ -184,7 +184,11 @@ function portBindings(
   for (const port of ports) {
     const HostPort = port.publishedPort === 0 ? '' : String(port.publishedPort)
     const own = bindings.filter((binding) => isSameHostPort(binding, port))
-    const addresses = own.length > 0 ? own.map((binding) => binding.address) : [fallback]
+    // A wildcard of the service does not open more than the node's address.
+    const named = own.map((it) =>
+      fallback && ['0.0.0.0', '::'].includes(it.address) ? fallback : it.address,
+    )
+    const addresses = own.length > 0 ? [...new Set(named)] : [fallback]
     const added = addresses.map((HostIp) => ({ HostIp, HostPort }))
     bound[portKey(port)] = [...(bound[portKey(port)] ?? []), ...added]
   }

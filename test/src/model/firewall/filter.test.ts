@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { stateOf } from '#model/firewall/filter.ts'
-import { isRuledByUfw, parseIptables } from '#model/firewall/iptables.ts'
+import { isClosedByDockerUser, isRuledByUfw, parseIptables } from '#model/firewall/iptables.ts'
 import { parseNftables } from '#model/firewall/nftables.ts'
 
 const packet = { protocol: 'tcp', port: 80, device: 'eth0', address: '192.0.2.1' }
@@ -70,5 +70,34 @@ for (const [state, name, ...expr] of [
     ]
     const filter = parseNftables(JSON.stringify({ nftables }), 'input')
     assert.equal(filter && stateOf(filter, packet), state)
+  })
+}
+
+const tcp = '-p tcp -m tcp'
+for (const [isClosed, ...rules] of [
+  [false, '-j RETURN'],
+  [true, '-i eth0 -p tcp -m conntrack --ctorigdstport 8080 --ctdir ORIGINAL -j DROP'],
+  [false, '-i eth0 -p tcp -m conntrack --ctorigdstport 5432 -j DROP'],
+  [true, `${tcp} --dport 80 -j DROP`],
+  [false, `${tcp} --dport 8080 -j DROP`],
+  [true, '! -s 10.0.0.0/24 -i eth0 -j DROP'],
+  [true, '-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT', '-i eth0 -o docker0 -j DROP'],
+  [false, `${tcp} --dport 80 -j RETURN`, '-i eth0 -j DROP'],
+  [
+    true,
+    '-s 10.0.0.0/8 -j RETURN',
+    `-d 172.16.0.0/12 ${tcp} --tcp-flags FIN,SYN,RST,ACK SYN -j DROP`,
+  ],
+  [true, '-m geoip ! --source-country DE -j DROP'],
+  [false, '-m set --match-set banned src -j DROP'],
+  [false, `-d 169.254.169.254/32 ${tcp} --dport 80 -j REJECT`],
+  [false, '-i docker0 -o eth0 -j DROP'],
+] as const) {
+  test(`DOCKER-USER ${isClosed ? 'closes' : 'leaves'} 8080:80 after ${rules.join(', ')}`, () => {
+    const listing = ['-P INPUT DROP', ...rules.map((it) => `-A DOCKER-USER ${it}`)].join('\n')
+    assert.equal(
+      isClosedByDockerUser(parseIptables(listing), { ...packet, port: 8080 }, 80),
+      isClosed,
+    )
   })
 }

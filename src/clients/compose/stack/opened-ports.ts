@@ -1,0 +1,58 @@
+// The ports that a deploy opens to other machines, and those of them that Compose would keep closed.
+import { isLoopbackIp } from '#mesh/base/ip-address.ts'
+import type { PortConfig, ServiceSpec } from '#model/docker.ts'
+import { hostAddressesOf } from '#model/labels/write-labels.ts'
+import { withNetworkNames, type DeployedState, type StackPlan } from './plan.ts'
+
+/** A published port of a service. */
+export interface OpenedPort {
+  readonly service: string
+  readonly port: PortConfig
+  /** Such as `5432/tcp`. A port whose number the cluster chooses has that of its target. */
+  readonly name: string
+}
+
+/** Lists the ports that the plan opens. */
+export const openedPortsOf = (plan: StackPlan, state: DeployedState): OpenedPort[] =>
+  addedBy(plan, state, outsidePortsOf)
+
+/**
+ * Lists the ports that the plan opens on services with only internal networks, and those of
+ * services that lose their last other network. Docker publishes no port of such a container.
+ */
+export function internalPortsOf(plan: StackPlan, state: DeployedState): OpenedPort[] {
+  const internal = new Set([
+    ...state.networks.filter(({ Internal }) => Internal).map(({ Name }) => Name),
+    ...plan.networks.filter(({ spec }) => spec?.Internal).map(({ name }) => name),
+  ])
+  return addedBy(plan, state, (spec) => {
+    const { Networks = [] } = withNetworkNames(spec, state.networks).TaskTemplate
+    const isInternal = Networks.length > 0 && Networks.every(({ Target }) => internal.has(Target))
+    return isInternal ? outsidePortsOf(spec) : []
+  })
+}
+
+/** Returns the ports that `portsOf` finds in the planned specs, but not in the deployed specs. */
+function addedBy(
+  { services }: StackPlan,
+  state: DeployedState,
+  portsOf: (spec: ServiceSpec) => OpenedPort[],
+): OpenedPort[] {
+  const deployed = new Map(state.services.map(({ ID, Spec }) => [ID, Spec]))
+  const keyOf = ({ name, port }: OpenedPort): string => `${name} ${port.PublishMode === 'host'}`
+  return services.flatMap(({ id, spec }) => {
+    const before = deployed.get(id)
+    const known = new Set(before && portsOf(before).map(keyOf))
+    return portsOf(spec).filter((it) => !known.has(keyOf(it)))
+  })
+}
+
+/** Lists the ports of a spec that are not only on loopback addresses. */
+function outsidePortsOf({ Name, Labels = {}, EndpointSpec }: ServiceSpec): OpenedPort[] {
+  return (EndpointSpec?.Ports ?? []).flatMap((port) => {
+    const addresses = hostAddressesOf(Labels, port)
+    if (addresses.length > 0 && addresses.every(isLoopbackIp)) return []
+    const name = `${port.PublishedPort || port.TargetPort}/${port.Protocol || 'tcp'}`
+    return { service: Name, port, name }
+  })
+}
