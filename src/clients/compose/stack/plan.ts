@@ -323,13 +323,26 @@ export function describePlan(plan: StackPlan, { prunes }: { readonly prunes: boo
     ...plan.data.flatMap(({ kind, name, outcome }) =>
       outcome === 'unchanged' ? [] : `${dataVerbs[outcome]} ${kind} ${name}`,
     ),
-    ...plan.services.flatMap(({ action, spec, changes }) => {
+    ...plan.services.flatMap((step) => {
+      const { action, spec, changes } = step
       if (action === 'keep') return []
       const details = changes.map((change) => `  ${describeSpecChange(change)}`)
       return [
         `${action} ${modeOf(spec).endsWith('-job') ? 'job' : 'service'} ${spec.Name}`,
         ...details,
+        ...(beginsStartFirst(step) ? [startFirstNote] : []),
       ]
     }),
   ]
+}
+
+const startFirstNote =
+  '  its updates start the new task beside the old task; if the program must not run twice, set `order: stop-first` in deploy.update_config'
+
+/** Whether a step makes a service start-first, although its file names no order. */
+function beginsStartFirst({ action, spec, written, changes }: ServiceStep): boolean {
+  const isDefault =
+    spec.UpdateConfig?.Order === 'start-first' && !written.deploy?.update_config?.order
+  const isNew = action === 'create' || changes.some(({ field }) => field === 'UpdateConfig.Order')
+  return isDefault && isNew
 }

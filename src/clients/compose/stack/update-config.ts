@@ -7,6 +7,7 @@ import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { readTraefikLabels } from '#model/edge/read/traefik/labels.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import { isJob } from '#model/jobs/job.ts'
+import { scaleLabel } from '#model/labels/traffic-labels.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
@@ -35,19 +36,29 @@ export function withUpdateConfigs(
 }
 
 /**
- * Lets the old version of a site serve until the new version works, if both can run at once. A file that
- * asks for stop-first may have a program that must not run twice, which holds in a rollback too.
+ * Rolls a site without data back if its update fails. Its old version serves until the new version works,
+ * if the file expects two tasks at once. A program that must not run twice must not do so in a rollback either.
  */
 export function withSiteDefaults(spec: ServiceSpec, service: ComposeService): ServiceSpec {
   if (isJob(spec.Mode) || !canRunTwice(spec)) return spec
 
   const { update_config: update, rollback_config: rollback } = service.deploy ?? {}
-  const order = update?.order || 'start-first'
+  const order = update?.order || (expectsTwoTasks(spec) ? 'start-first' : 'stop-first')
   return withConfigs(
     spec,
     { ...update, order, failure_action: update?.failure_action || 'rollback' },
     { ...rollback, order: rollback?.order || order },
   )
+}
+
+/**
+ * Whether the author of a site can expect two of its tasks at once: it has several replicas, or was
+ * written for meshd. Under Compose, a single replica never ran twice, and a device may have only one user.
+ */
+function expectsTwoTasks({ Labels = {}, Mode }: ServiceSpec): boolean {
+  if (Labels['mesh.container.devices'] !== undefined) return false
+  const hasReplicas = (Mode?.Replicated?.Replicas ?? 1) > 1 || Labels[scaleLabel] !== undefined
+  return hasReplicas || Labels[routeLabel] !== undefined
 }
 
 /** Whether the edge serves an HTTP router of a service's `traefik.*` labels. */

@@ -23,6 +23,7 @@ const cases = [
   ['a site with other settings', site('update_config: {monitor: 9s}'), safe],
   ['a site that is not restarted', `${site()}\nrestart: "no"`, safe],
   ['mounts without data', `${site()}\nvolumes: ["data:/d:ro", /tmp, "/a.sock:/a.sock"]`, safe],
+  ['a device', `${site()}\ndevices: [/dev/ttyUSB0]`, 'stop-first rollback stop-first'],
   ['a volume', `${site()}\nvolumes: ["data:/d"]`, unset],
   ['a bind mount', `${site()}\nvolumes: ["/srv:/d"]`, unset],
   ["the host's network", `${site()}\nnetwork_mode: host`, unset],

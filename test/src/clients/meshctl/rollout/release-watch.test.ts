@@ -125,7 +125,7 @@ test('a task that exits beside the old task gets stop-first as advice', async (t
   await deploy('good')
   const { err } = await deploy('bad', { steps: [exit('first'), undo] })
   assert.match(err, /log shows a lock or a busy port.*run twice.*`order: stop-first`/)
-  assert.match(err, /a broken release takes the site down/)
+  assert.match(err, /its visitors wait in every release/)
 
   const stopFirst = await deploy('bad', { flags: ['--compat=swarm'], steps: [exit('next'), undo] })
   assert.doesNotMatch(stopFirst.err, /run twice/)
@@ -176,10 +176,17 @@ test("Traefik's labels get the defaults of a site only while the edge serves the
   ]) {
     assert.equal(await settingsAfter(options), '', JSON.stringify(options))
   }
-  assert.equal(await settingsAfter({}), 'start-first rollback start-first')
+  assert.equal(await settingsAfter({}), 'stop-first rollback stop-first')
 
   assert.equal((await run('edge', 'disable')).code, 0)
   assert.equal(await settingsAfter({}), '')
+})
+
+test('only the deploy that first makes a site start-first names stop-first', async (t) => {
+  const { deploy } = await start(t)
+  const note = /beside the old task; .* set `order: stop-first`/
+  assert.match((await deploy('one', { flags: ['--detach'] })).out, note)
+  assert.doesNotMatch((await deploy('two', { flags: ['--detach'] })).out, note)
 })
 
 test('a site with a volume that is left down says so first, with the way back', async (t) => {
@@ -249,7 +256,7 @@ test('a deploy whose task fails its request shows the status, and what replaces 
   const Status = { Timestamp, State: 'starting', Err, Cause: { Code: 'request-failed' } } as const
   const steps = [() => mesh.putTask('failing'.padEnd(25, '0'), service().id, { Status })]
   const { err } = await deploy('bad', { flags: ['-q', '--timeout=1s'], steps })
-  assert.match(err, /got status 500.*\n.*a health check or `order: stop-first`/)
+  assert.match(err, /got status 500.*\n.*give it a health check/)
 })
 
 test('a rollback names the guard that it removes, also if the port had changed', async (t) => {
