@@ -304,6 +304,11 @@ export interface Task {
    * a health check.
    */
   readonly ProbeRequests?: readonly ProbeRequest[]
+  /**
+   * Extension: by target port, how the old task has answered `ProbeRequests` before it stopped for this
+   * task. Null if it gave no answer that counts.
+   */
+  readonly OldAnswers?: Readonly<Record<string, ProbeStatus | null>>
   /** Extension: a request that a new task has failed, and that this old task is to answer for comparison. */
   readonly BaselineRequest?: BaselineRequest
   /**
@@ -374,7 +379,8 @@ export interface BaselineRequest {
   readonly ID: string
   /** When the leader asked, in milliseconds since the epoch. */
   readonly AtMs: number
-  readonly NewStatus: ProbeStatus
+  /** Absent if the new task has not started, because it replaces the old task stop-first. */
+  readonly NewStatus?: ProbeStatus
   /** The request of the new task. */
   readonly Request: ProbeRequest
   /** The old task's target port for the same route. */

@@ -1,5 +1,6 @@
-// Finds out how an old task answers a request that a new task has failed. The two tasks may run on
-// nodes that cannot reach each other, so the leader passes on the request and the answer.
+// Finds out how an old task answers a request that a new task has failed. An old task that stops first
+// is asked beforehand. The two tasks may run on nodes that cannot reach each other, so the leader passes on
+// the request and the answer.
 import type { Baseline, BaselineRequest, ProbeRequest, ProbeStatus } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
@@ -7,7 +8,7 @@ import type { ServiceView } from '#model/service.ts'
 import { isPortOpen, portsOfTask } from '#model/task-ports.ts'
 import type { TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
-import { awaitsProbeRequests } from './probe-requests.ts'
+import { awaitsProbeRequests, requestsBeforeStop } from './probe-requests.ts'
 import { isTaskDirty } from './task-dirty.ts'
 
 /** Longest wait for the report of an old task's node. Two requests that time out take 63 s. */
@@ -17,7 +18,8 @@ const maxBaselineWaitMs = 70_000
 interface UnjudgedStatus {
   readonly task: TaskView
   readonly request: ProbeRequest
-  readonly status: ProbeStatus
+  /** Undefined while the task waits for the old task to stop. */
+  readonly status: ProbeStatus | undefined
 }
 
 /**
@@ -62,16 +64,17 @@ function requestBaseline(changeSet: ChangeSet, service: ServiceView): void {
       return port ? { task, port } : []
     })
     if (old === undefined) {
-      addBaseline(changeSet, unjudged, undefined)
+      const { task, request } = unjudged
+      addBaseline(changeSet, unjudged, task.body.OldAnswers?.[request.TargetPort] ?? undefined)
       continue
     }
 
     const { request, status: NewStatus } = unjudged
     const AtMs = changeSet.nowMs
     const BaselineRequest = {
-      ID: `${AtMs}/${request.TargetPort}/${NewStatus}`,
+      ID: `${AtMs}/${request.TargetPort}/${NewStatus ?? ''}`,
       AtMs,
-      NewStatus,
+      ...(NewStatus !== undefined && { NewStatus }),
       Request: withoutBaselines(request),
       OldPort: old.port,
     }
@@ -81,13 +84,16 @@ function requestBaseline(changeSet: ChangeSet, service: ServiceView): void {
 }
 
 function unjudgedStatusesOf(changeSet: ChangeSet, service: ServiceView): UnjudgedStatus[] {
-  return changeSet.tasksOf(service.id).flatMap((task) => {
-    const failed = awaitsProbeRequests(task, service) && changeSet.recordOf(task)?.failedProbe
-    if (!failed) return []
+  return changeSet.tasksOf(service.id).flatMap((task): UnjudgedStatus[] => {
+    if (!awaitsProbeRequests(task, service)) return []
+    const failed = changeSet.recordOf(task)?.failedProbe
+    if (!failed)
+      return requestsBeforeStop(task).map((request) => ({ task, request, status: undefined }))
+
     const { port, status } = failed
     const request = task.body.ProbeRequests?.find(({ TargetPort }) => TargetPort === port)
     const lacksBaseline = request?.Baselines?.every(({ NewStatus }) => NewStatus !== status)
-    return request && lacksBaseline ? { task, request, status } : []
+    return request && lacksBaseline ? [{ task, request, status }] : []
   })
 }
 
@@ -126,6 +132,12 @@ function addBaseline(
   { task, request, status }: UnjudgedStatus,
   OldStatus: ProbeStatus | undefined,
 ): void {
+  if (status === undefined) {
+    const known = changeSet.task(task.id)?.body.OldAnswers
+    changeSet.patchTask(task, { OldAnswers: { ...known, [request.TargetPort]: OldStatus ?? null } })
+    return
+  }
+
   const baseline: Baseline = { NewStatus: status, ...(OldStatus !== undefined && { OldStatus }) }
   const ProbeRequests = (task.body.ProbeRequests ?? []).map((each) =>
     each === request ? { ...each, Baselines: [...(each.Baselines ?? []), baseline] } : each,

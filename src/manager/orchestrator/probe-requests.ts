@@ -3,7 +3,7 @@
 import type { ProbeRequest, Task } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isRollback, type ServiceView } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import { newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { firstPageRequestsOf } from './first-page.ts'
 import { isTaskDirty } from './task-dirty.ts'
@@ -20,11 +20,23 @@ export function probeRequestsOfNewTask(
   service: ServiceView,
   history: readonly TaskView[],
   isUpdate: boolean,
-): Pick<Task, 'ProbeRequests'> {
+): Pick<Task, 'ProbeRequests' | 'OldAnswers'> {
   const isNewSlot = history.length === 0
   if (service.updateStatus?.State !== 'updating' || !(isUpdate || isNewSlot)) return {}
   const ProbeRequests = requestsOf(changeSet, service)
-  return ProbeRequests.length > 0 ? { ProbeRequests } : {}
+  if (ProbeRequests.length === 0) return {}
+
+  // If the last task never served, the version that did may no longer be there to ask.
+  const [last] = newestFirst(history)
+  const OldAnswers = last && runningAtMs(last) === null && last.body.OldAnswers
+  return { ProbeRequests, ...(OldAnswers && { OldAnswers }) }
+}
+
+/** Lists the requests that an old task has yet to answer before it may stop for `task`. */
+export function requestsBeforeStop({ body, desired }: TaskView): ProbeRequest[] {
+  const [check = 'NONE'] = body.Spec.ContainerSpec.Healthcheck?.Test ?? []
+  if (body.StartsAfter === undefined || desired !== 'ready' || check !== 'NONE') return []
+  return (body.ProbeRequests ?? []).filter((it) => body.OldAnswers?.[it.TargetPort] === undefined)
 }
 
 /** Whether a task of the current spec has yet to answer its requests. */
@@ -35,8 +47,8 @@ export const awaitsProbeRequests = (task: TaskView, service: ServiceView): boole
   !isTaskDirty(task, service, undefined)
 
 /**
- * Lets the requests of waiting tasks follow their service. A corrected route or a change to stop-first
- * replaces no task, and must still end the wait.
+ * Lets the requests of waiting tasks follow their service. A corrected route replaces no task, and
+ * must still end the wait.
  */
 export function syncProbeRequests(changeSet: ChangeSet): void {
   for (const task of changeSet.tasks()) {
@@ -55,8 +67,8 @@ export function syncProbeRequests(changeSet: ChangeSet): void {
 
 function requestsOf(changeSet: ChangeSet, service: ServiceView): ProbeRequest[] {
   // A canary is judged by its visitors' requests, and a rollback has no better version to wait for.
-  const { body, mesh, rollout } = service
-  if (rollout.order !== 'start-first' || mesh.traffic.canary !== null || isRollback(body)) return []
+  const { body, mesh } = service
+  if (mesh.traffic.canary !== null || isRollback(body)) return []
 
   changeSet.waitFor(service.id, 'edge')
   return firstPageRequestsOf(changeSet.catalog, service).map((it) => ({ ...it, Baselines: [] }))

@@ -4,6 +4,7 @@ import { compareTaskStates, newestFirst, notBeforeMs, type TaskView } from '#mod
 import { classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
 import { staysForVolume } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
+import { requestsBeforeStop } from './probe-requests.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
 import { needsNewTask } from './task-dirty.ts'
 import { stopTask, type NewTaskOptions } from './task-lifecycle.ts'
@@ -110,6 +111,7 @@ function mayStop(
   // A successor stops waiting when its predecessor is lost, and cannot be held back if that returns.
   const isWaiting = successor.body.StartsAfter === task.id && successor.desired !== 'running'
   if (!isWaiting) return !mayOverlap(service, slot)
+  if (requestsBeforeStop(successor).length > 0) return false
   return compareTaskStates(successor.state, 'ready') >= 0 && nowMs >= notBeforeMs(successor)
 }
 

@@ -289,6 +289,7 @@ export class FakeCluster {
     for (const task of this.tasks) {
       if (task.node === null || this.members.get(task.node)?.state !== 'alive') continue
       this.#reportNewPorts(task)
+      hasProgressed = this.#answerBeforeStop(task) || hasProgressed
       const nextState = nextStateOf(task)
       if (nextState === null) continue
       const isRunning = this.records.get(task.id)?.record.state === 'running'
@@ -346,6 +347,22 @@ export class FakeCluster {
     }
     this.records.set(task.id, { node: task.node, record })
     return true
+  }
+
+  /** Lets an old task answer its first page with 200 before it stops for its successor. */
+  #answerBeforeStop(task: TaskView): boolean {
+    const { ID: id, NewStatus } = task.body.BaselineRequest ?? {}
+    const record = this.records.get(task.id)?.record
+    if (!id || NewStatus !== undefined || !record || record.baseline?.id === id) return false
+    this.patchRecord(task, { baseline: { id, status: 200 } })
+    return true
+  }
+
+  /** Changes fields of the record that a task has. */
+  patchRecord({ id }: TaskView, patch: Partial<TaskRecord>): void {
+    const entry = this.records.get(id)
+    if (entry === undefined) throw new Error('the task has no record')
+    this.records.set(id, { ...entry, record: { ...entry.record, ...patch } })
   }
 }
 

@@ -176,10 +176,10 @@ const continuationHint =
   'The update continues in the background; the label mesh.update.deadline limits its wait for a task'
 
 const requestHint =
-  'A new task must answer the first page of its site no worse than the old task; only if that page may fail while the service works, use a health check or `order: stop-first` (--update-order), which has downtime'
+  'A new task must answer the first page of its site no worse than the old task; only if that page may fail while the service works, give it a health check'
 
 const secondCopyHint =
-  "Only if the new task's log shows a lock or a busy port, the program may be unable to run twice; then set `order: stop-first` in deploy.update_config (--update-order). The old task then no longer serves during an update, so every release has downtime, and a broken release takes the site down"
+  "Only if the new task's log shows a lock or a busy port, the program may be unable to run twice; then set `order: stop-first` in deploy.update_config (--update-order). The old task then no longer serves during an update, so its visitors wait in every release"
 
 const downtimeHint =
   'The site is down; to keep the old version serving next time, set `order: start-first` and `failure_action: rollback` in deploy.update_config (--update-order, --update-failure-action)'

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ProbeStatus, ServiceSpec } from '#model/docker.ts'
-import type { TaskRecord } from '#model/observed.ts'
 import type { TaskView } from '#model/task.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
@@ -48,11 +47,6 @@ class UpdatingSite extends FakeCluster {
     const [old = assert.fail()] = this.asked
     this.patchRecord(old, { baseline: { id: old.body.BaselineRequest?.ID ?? '', status } })
     this.pass()
-  }
-
-  patchRecord({ id }: TaskView, patch: Partial<TaskRecord>): void {
-    const entry = this.records.get(id) ?? assert.fail()
-    this.records.set(id, { ...entry, record: { ...entry.record, ...patch } })
   }
 }
 

@@ -99,18 +99,41 @@ for (const [event, takeAway] of Object.entries<(cluster: FakeCluster, node: stri
   })
 }
 
-test('the request of a waiting task follows the route, and ends with stop-first', () => {
+test('the request of a waiting task follows the route', () => {
   const cluster = runSite()
   cluster.setImage('web', 'v2')
   cluster.pass()
   cluster.patchSpec('web', { Labels: { 'mesh.route': 'b.test:80' } })
   assert.deepEqual(awaitedRequests(cluster), [[{ ...request, Host: 'b.test' }]])
-  cluster.patchSpec('web', { UpdateConfig: { Order: 'stop-first' } })
-  assert.deepEqual(awaitedRequests(cluster), [[]])
+})
+
+test('an old task that stops first is asked beforehand, and its answer judges the new task', () => {
+  const cluster = runSite({ UpdateConfig: {} })
+  const old = cluster.running[0] ?? assert.fail()
+  const successor = () => cluster.runnable.find(({ id }) => id !== old.id) ?? assert.fail()
+  cluster.setImage('web', 'v2')
+  assert.deepEqual(awaitedRequests(cluster), [[request]])
+
+  cluster.report(successor(), 'ready')
+  cluster.pass()
+  cluster.pass()
+  const id = cluster.running[0]?.body.BaselineRequest?.ID ?? assert.fail()
+  assert.equal(cluster.runnable.length, 2)
+
+  cluster.patchRecord(old, { baseline: { id, status: 503 } })
+  cluster.pass()
+  assert.deepEqual(cluster.runnable, [successor()])
+
+  cluster.report(old, 'shutdown')
+  cluster.pass()
+  cluster.report(successor(), 'starting')
+  cluster.patchRecord(successor(), { failedProbe: { port: 80, status: 503 } })
+  cluster.pass()
+  const [probe] = successor().body.ProbeRequests ?? []
+  assert.deepEqual(probe?.Baselines, [{ NewStatus: 503, OldStatus: 503 }])
 })
 
 for (const [name, spec] of Object.entries<Partial<ServiceSpec>>({
-  'stop-first': { UpdateConfig: {} },
   'a wildcard host': { Labels: { 'mesh.route': '*.a.test:80' } },
   'a canary': { Labels: { ...route, 'mesh.canary': '10%' } },
 })) {
