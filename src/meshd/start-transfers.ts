@@ -75,5 +75,6 @@ async function fillFromBackup(
   const granted = () => grantedPassword(context.view().catalog, Target, Repository, context.self)
   using limit = deadline(context.clock, grantTimeoutMs, fill.signal)
   await waitForView(context, limit.signal, () => granted() !== undefined).catch(() => {})
-  await restoreInto(openFolder(Target, Repository, fill.signal), { ...fill, snapshot })
+  const isOfMount = !Repository.startsWith('volume-')
+  await restoreInto(openFolder(Target, Repository, fill.signal), { ...fill, snapshot, isOfMount })
 }

@@ -247,7 +247,7 @@ export interface MarkerProof {
  * each volume whose home it is, and for each survey that it answers.
  */
 export interface VolumeRecord {
-  /** The engine has a volume of this name. */
+  /** The engine has a volume of this name. For a kept folder, the node has its path or its marker. */
   readonly exists: boolean
   /**
    * Whether the volume holds any data. If it does not exist, this describes the `Device` of a
@@ -267,6 +267,8 @@ export interface VolumeRecord {
   readonly isShared?: true
   /** The `device` option of a local volume, such as the directory of `o=bind`. No other node uses it. */
   readonly device?: string
+  /** What is at the path of a kept folder, unless that is a folder. */
+  readonly pathKind?: 'file' | 'missing'
   /** meshd cannot read the engine's data root. There is no marker, and data is assumed. */
   readonly isOpaque?: true
   /** The folders beside `_data` that a move or a restore has set aside, the latest first. */

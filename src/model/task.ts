@@ -215,3 +215,7 @@ export const isLingering = ({ desired, hasEnded: isOver, body }: TaskView): bool
 /** Whether a task, running or not, still occupies its slot. */
 export const holdsSlot = ({ desired, body }: TaskView): boolean =>
   desired !== 'remove' && body.IsVacated !== true
+
+/** Whether a task runs, or has run. */
+export const hasRun = (task: TaskView): boolean =>
+  task.state === 'running' || task.state === 'complete' || runningAtMs(task) !== null

@@ -1,5 +1,5 @@
 // Handlers for `/mesh/backups`.
-import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
+import { excludedMountsOf, skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { obstacleOf, withRequest } from '#manager/backup/planning/plan.ts'
 import { backupReportsOf, reportOf } from '#manager/backup/planning/status.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
@@ -15,7 +15,7 @@ import { nameClaim } from '#model/catalog-object.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { servicesInStack } from '#model/service.ts'
 import { stackNamedBy } from '#model/volumes/stack-restore.ts'
-import { namedMountsOf } from '#model/volumes/users.ts'
+import { volumeMountsOf } from '#model/volumes/users.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notFound } from '../server/api-error.ts'
@@ -28,10 +28,11 @@ export const listBackups: ApiHandler<'GET /mesh/backups'> = async (context, requ
   sendJson(request, 200, selectReports(reports, request.query, catalog))
 }
 
-/** `GET /mesh/backups/gaps?name=…`: the writable mounts that no backup holds. */
+/** `GET /mesh/backups/gaps?name=…&excluded=…`: the writable mounts that no backup holds. */
 export const listGaps: ApiHandler<'GET /mesh/backups/gaps'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
-  const gaps = skippedMountsOf(catalog)
+  const excluded = queryFlag(request.query, 'excluded') ? excludedMountsOf(catalog) : []
+  const gaps = [...skippedMountsOf(catalog), ...excluded]
   const name = request.query.get('name')
   if (name === null) return sendJson(request, 200, gaps)
 
@@ -90,7 +91,7 @@ function reportsOfStack(
   stack: string,
 ): BackupReport[] {
   const services = servicesInStack(catalog, stack)
-  const mounted = services.flatMap(namedMountsOf).map(({ source }) => source)
+  const mounted = services.flatMap((it) => volumeMountsOf(catalog, it)).map(({ source }) => source)
   return reports.filter(({ Status, Volume, Services }) =>
     Status === 'removed'
       ? mounted.includes(Volume?.Name ?? '')
@@ -167,13 +168,13 @@ function choose(
 ): BackupSubject[] {
   if (matching.length === 0) {
     const why =
-      'only named local volumes that have a home are backed up, and the mounts in mesh.backup.include while the cluster has a task or a backup of them'
+      'only volumes and folders that have a home are backed up, and the mounts in mesh.backup.include while the cluster has a task or a backup of them'
     throw conflict(`${name} has no kept volume`, why, 'see `meshctl backup ls`')
   }
   const covered = matching.filter(({ isCovered }) => isCovered)
   if (covered.length === 0) {
     const why =
-      'mesh.backup is off, the volume is a cache, or mesh.backup.target names another target'
+      'mesh.backup is off, mesh.backup.exclude lists it, the volume is a cache, or mesh.backup.target names another target'
     throw conflict(`${name} is excluded from backups`, why, "change the service's labels")
   }
   const chosen = covered.filter(({ body }) => action === 'backup' || body.Backups.length > 0)

@@ -42,9 +42,13 @@ export function planRestore(
 ): RestorePlan {
   const saved = snapshot.objects.filter(isRestored).map((one) => withCurrentAddresses(one, catalog))
   const isSameCluster = snapshot.clusterId === clusterId
+  const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   const removals = restoredKinds.flatMap((kind) => removalsOf(kind, catalog, saved))
   const additions = snapshot.objects.flatMap((object) =>
-    additionOf(isSameCluster ? object : withoutWrites(object), catalog),
+    additionOf(
+      withHomeName(isSameCluster ? object : withoutWrites(object), nodes, catalog),
+      catalog,
+    ),
   )
 
   const creations: Change[] = []
@@ -72,7 +76,6 @@ export function planRestore(
     updates.push(update({ kind, id, claims, body: toJson(withNewSpec(body as SpecVersioned)) }))
   }
 
-  const nodes = snapshot.objects.filter(({ kind }) => kind === 'node')
   return {
     batches: [additions, removals, releases, updates, creations].flatMap(splitIntoBatches),
     created: describeChanges(catalog, [...additions, ...creations]),
@@ -123,6 +126,20 @@ function additionOf(saved: NewObject, catalog: CatalogReader): Change[] {
   return hasSuccessor
     ? []
     : [{ kind: 'create', object: { ...saved, body: toJson({ ...volume, IsRestored: true }) } }]
+}
+
+/** Gives a saved volume the name of its home, if this cluster lacks that node. */
+function withHomeName(
+  saved: NewObject,
+  nodes: readonly NewObject[],
+  catalog: CatalogReader,
+): NewObject {
+  if (saved.kind !== 'volume') return saved
+  const volume = typedBody('volume', saved)
+  const home = nodes.find(({ id }) => id === volume.Home)
+  if (home === undefined || catalog.get('node', home.id) !== undefined) return saved
+  const RemovedHome = { ID: home.id, Name: nameOfNode(home) }
+  return { ...saved, body: toJson({ ...volume, RemovedHome }) }
 }
 
 /**

@@ -5,8 +5,10 @@ import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { VolumeRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
 import { tasksOfService } from '#model/task.ts'
+import { adviseMove } from '#model/volumes/advice.ts'
 import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
 import { dataFolder } from '#model/volumes/folders.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { writesData } from '#model/volumes/mounts.ts'
 import { startTransfer } from '#model/volumes/transfer-groups.ts'
@@ -200,7 +202,7 @@ function requireCopyable(
     if (source.kind !== 'copy') continue
     const { Kind, Node, NodeID } = source.copy
     if (Kind === 'live' && !isRenamed) {
-      refuse(`${Node} has the live copy`, `meshctl volume move ${source.owner.name} ${node.name}`)
+      refuse(`${Node} has the live copy`, adviseMove(source.owner.name, node.name))
     }
     const writer = source.copy.Folder === dataFolder && findWriter(view, source.owner.name, NodeID)
     if (writer) {
@@ -240,6 +242,13 @@ function folderWarnings(
     const { name } = volume
     const device = observed.volumes.get(node.id)?.get(name)?.device ?? deviceOf(services, name)
     if (!isCopied) return isEmptied && device ? `meshd removes no files from ${device}` : []
+    if (isKeptFolder(name)) {
+      const hasFiles = observed.volumes.get(node.id)?.get(name)?.hasData === true
+      if (!hasFiles) {
+        return `${name} on ${node.name} is empty or missing; if it belongs on a disk of its own, mount that first`
+      }
+      return node.id === volume.home ? [] : `${name} on ${node.name} has files, which are set aside`
+    }
     if (device !== undefined) return `${device} must be an empty folder on ${node.name}`
     if (deviceAtHome(observed, volume) === undefined) return []
     return `volume ${name} had mount options that no service names, so it becomes a plain volume; for a folder, first create it with o=bind on ${node.name}`

@@ -2,12 +2,14 @@
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
+import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
 import { listOf } from '#model/formats/words.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ChosenBackup, VolumeRestoreRequest } from '#model/responses/recovery.ts'
 import { isNodeLost, listCopies, repositoriesFor, type VolumeCopy } from '#model/volumes/copies.ts'
 import { dataFolder } from '#model/volumes/folders.ts'
+import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import { usesByName } from '#model/volumes/users.ts'
@@ -21,6 +23,7 @@ import type { NodeError } from '#model/node-errors.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
+import { snapshotId } from './choose-backup.ts'
 
 /** What one volume receives. `owner` is the volume whose copy that is. */
 export type RestoreSource = { readonly owner: VolumeView } & (
@@ -94,8 +97,14 @@ export function scopeOf(
     const group = { volumes: [requireIdle(view, owner)], users }
     return { group, owners: [owner], isRenamed: false, leftOut: others.map((it) => it.name) }
   }
-  for (const volume of all.volumes) requireIdle(view, volume)
-  return { group: all, owners: [owner, ...others], isRenamed: false, leftOut: [] }
+
+  // A disk has copies of the volumes that no backup has.
+  const isFromDisk = From !== undefined && !snapshotId.safeParse(From).success
+  const excluded = others.filter((it) => !isFromDisk && isExcludedVolume(catalog, it))
+  const owners = [owner, ...others.filter((it) => !excluded.includes(it))] as const
+  for (const volume of owners) requireIdle(view, volume)
+  const leftOut = excluded.map((it) => it.name)
+  return { group: { ...all, volumes: owners }, owners, isRenamed: false, leftOut }
 }
 
 /**
@@ -215,7 +224,7 @@ function preferredNode(
  */
 const partnersOf = ({ catalog }: ClusterView, { users, volumes }: VolumeGroup): VolumeView[] =>
   users.flatMap(({ service, slot }) =>
-    classifyMounts(service.body.Spec, slot, service.id)
+    withKeptFolders(catalog, service, classifyMounts(service.body.Spec, slot, service.id))
       .flatMap(({ source }) => volumesNamed(catalog, source))
       .filter(
         ({ id, body }) =>

@@ -2,6 +2,7 @@
 import type { Change } from '#mesh/catalog/types.ts'
 import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
+import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
 import { listOf } from '#model/formats/words.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -16,7 +17,7 @@ import {
 import { servicesInStack } from '#model/service.ts'
 import { isBeingRestored, volumesOfStack } from '#model/volumes/stack-restore.ts'
 import { groupOf } from '#model/volumes/transfer-groups.ts'
-import { namedMountsOf } from '#model/volumes/users.ts'
+import { volumeMountsOf } from '#model/volumes/users.ts'
 import {
   isOnSharedStorage,
   updateVolume,
@@ -97,7 +98,10 @@ const hasBackups = (view: ClusterView, owner: { id: string | null; name: string 
   repositoriesFor(view, owner).some((it) => it.Backups.length > 0 || it.RecoveredFolders)
 
 const isRestorable = (view: ClusterView, volume: VolumeView): boolean =>
-  volume.home !== null && !isOnSharedStorage(volume.body) && hasBackups(view, volume)
+  volume.home !== null &&
+  !isOnSharedStorage(volume.body) &&
+  hasBackups(view, volume) &&
+  !isExcludedVolume(view.catalog, volume)
 
 /** How far an earlier restore of the stack has come with a volume. Data of another source is no progress. */
 function progressOf(volume: VolumeView): 'planned' | 'running' | 'restored' {
@@ -112,7 +116,7 @@ function progressOf(volume: VolumeView): 'planned' | 'running' | 'restored' {
 /** Lists the named volumes of a stack, and its other mounts whose data no backup holds. */
 function mountsOf({ catalog }: ClusterView, stack: string): string[] {
   const services = servicesInStack(catalog, stack)
-  const named = services.flatMap(namedMountsOf).map(({ source }) => source)
+  const named = services.flatMap((it) => volumeMountsOf(catalog, it)).map(({ source }) => source)
   const skipped = skippedMountsOf(catalog)
     .filter(({ Service }) => services.some(({ name }) => name === Service))
     .map(({ Mount }) => Mount)
@@ -245,7 +249,9 @@ function rejectHomelessBackups(view: ClusterView, stack: string, nowMs: number):
     throw notAsWhole(stack, `${included.Volume?.Name} is a bind mount or a per-node volume`)
   }
 
-  for (const { source: name, class: kind } of services.flatMap(namedMountsOf)) {
+  for (const { source: name, class: kind } of services.flatMap((it) =>
+    volumeMountsOf(catalog, it),
+  )) {
     const named = volumesNamed(catalog, name)
     const isHomeless = named.every(({ home, body }) => home === null && !body.IsShared)
     if (kind === 'kept' && isHomeless && hasBackups(view, { id: named[0]?.id ?? null, name })) {

@@ -1,5 +1,6 @@
 // `POST /mesh/volumes/{reference}/restore`: returns a volume to one of its copies, or to no data.
 import * as z from 'zod'
+import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { stackOfService } from '#model/service.ts'
@@ -120,6 +121,7 @@ function warnOfOtherVolumes(view: ClusterView, { group }: RestoreScope): string[
   return [...stacks].flatMap((stack) => {
     const others = volumesOfStack(catalog, stack)
       .filter(({ id }) => !group.volumes.some((volume) => volume.id === id))
+      .filter((volume) => !isExcludedVolume(catalog, volume))
       .map(({ name }) => name)
     if (others.length === 0) return []
     return `stack ${stack} also has ${listOf(others)}, whose data stays and may then not match; \`${restoreStackCommand(catalog, stack)}\` restores the whole stack${cost}`

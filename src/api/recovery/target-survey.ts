@@ -21,6 +21,7 @@ import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { unlistedBackups } from '#model/backup/retention.ts'
 import { targetKind, type BackupTarget } from '#model/backup/target.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
+import { cleanPath } from '#model/formats/posix-path.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
@@ -109,11 +110,11 @@ export async function surveyTargets(
     )
     const all = (found ?? []).toSorted((left, right) => epochOfFolder(right) - epochOfFolder(left))
     for (const [Name, folders] of Map.groupBy(all, (it) => it.replace(/\.\d+$/, ''))) {
-      if (!/^(?:volume|mount)-/.test(Name)) continue
+      if (!/^(?:volume|folder|mount)-/.test(Name)) continue
       const id = repositoryId(Target, Name)
       const stored = objects.get(`${repositoryKind} ${id}`)
       const saved = stored && typedBody(repositoryKind, stored)
-      const owner = saved ?? owners.get(Name) ?? ownerByName(Name)
+      const owner = saved ?? owners.get(Name) ?? ownerByName(Name, snapshot)
       if (owner?.Volume === undefined) {
         warnings.push(
           `${Target} has the folder ${Name}, which belongs to no mount that the state knows; restic alone can restore it`,
@@ -173,7 +174,9 @@ export async function surveyTargets(
       }
 
       const Services = savedServicesOf(snapshot)
-        .filter(({ body: { Spec } }) => classifyMounts(Spec).some(({ source }) => source === title))
+        .filter(({ body: { Spec } }) =>
+          classifyMounts(Spec).some(({ source }) => cleanPath(source) === title),
+        )
         .map(({ name }) => name)
       put('volume', ID, { Name: title, Home: unknownHome, Epoch, Services, HasHadData: true })
       warnings.push(
@@ -235,10 +238,17 @@ function ownersOf(snapshot: ClusterSnapshot): Map<string, Owner> {
 
 /**
  * Derives a volume's name and id from the name of its repository, reversing `volumeRepositoryName`.
- * The name holds only a prefix of the id, and no folder depends on the rest.
+ * The name holds only a prefix of the id, and no folder depends on the rest. A kept folder is
+ * found among the mounts of the saved services.
  */
-function ownerByName(repository: string): Owner | undefined {
-  const [, Name, prefix] = /^volume-([a-zA-Z\d][\w.-]*)-([a-z\d]{8})$/.exec(repository) ?? []
+function ownerByName(repository: string, snapshot: ClusterSnapshot): Owner | undefined {
+  const [, volume, prefix] =
+    /^(?:volume-([a-zA-Z\d][\w.-]*)|folder-.+)-([a-z\d]{8})$/.exec(repository) ?? []
+  const Name =
+    volume ??
+    savedServicesOf(snapshot)
+      .flatMap(({ body }) => classifyMounts(body.Spec).map(({ source }) => cleanPath(source)))
+      .find((path) => volumeRepositoryName(path, prefix ?? '') === repository)
   return Name && prefix ? { Volume: { ID: prefix.padEnd(25, '0'), Name } } : undefined
 }
 

@@ -5,6 +5,7 @@ import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import type { PrunedVolumes } from '#model/responses/objects.ts'
 import { taskById } from '#model/task.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { dataRootOf } from '#node/containers/docker/docker-client.ts'
 import { emptyFolder, removeTree } from '#node/copy/programs.ts'
@@ -55,13 +56,21 @@ const volumesSchema = z.object({
 
 /**
  * Removes a volume with its data, if it exists. It waits for tasks that are stopping, and removes
- * the containers of those that have ended, which are kept only for their logs.
+ * the containers of those that have ended, which are kept only for their logs. Of a kept folder,
+ * it removes only the marker and the copies that were set aside.
  *
  * @throws ApiError 409 if another container uses it, or the engine's error.
  */
 export async function removeEngineVolume(context: ApiContext, name: string): Promise<void> {
   const { engine, deps } = context
   if (engine === null) return
+  if (isKeptFolder(name)) {
+    const info = await engine.optionalJson('/info')
+    if (!info) throw unavailable(`${name} was not removed`, 'the engine does not respond')
+    await removeTree(volumePaths(dataRootOf(info), name).directory)
+    return deps.refreshVolume(name)
+  }
+
   const startedMs = deps.clock.monotonicMs()
   let isDetached = false
   for (;;) {

@@ -1,8 +1,12 @@
-// Resolves what an operator writes for a volume: `NAME`, `NAME@NODE`, or the id of a home.
+// Resolves what an operator writes for a volume: `NAME`, `NAME@NODE`, or the id of a home. The name of a
+// kept folder is its path.
 import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { cleanPath } from '#model/formats/posix-path.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { volumeById, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { nodeNameOf } from '../cluster/node-role.ts'
 import { badRequest, missing, notFound } from '../server/api-error.ts'
@@ -26,7 +30,7 @@ export interface VolumeSelection {
  */
 export function selectVolumes(view: ClusterView, reference: string): VolumeSelection {
   const { catalog } = view
-  const [, name, place] = /^(\w[\w.-]*)(?:@(.+))?$/.exec(reference) ?? []
+  const [name, place] = splitReference(catalog, reference)
   if (name === undefined) {
     const hint = 'write NAME, or NAME@NODE for the volume of one node'
     throw badRequest(`${JSON.stringify(reference)} is not the name of a volume`, undefined, hint)
@@ -39,6 +43,16 @@ export function selectVolumes(view: ClusterView, reference: string): VolumeSelec
   // A removed node has only its id.
   const node = named.find(({ home }) => home === place)?.home ?? findPlace(view, place)
   return { name, node, homes: named.filter(({ home }) => home === node) }
+}
+
+/** Splits a reference into a name and a node. The path of a kept folder may itself contain `@`. */
+function splitReference(catalog: CatalogReader, reference: string): (string | undefined)[] {
+  if (!isKeptFolder(reference)) return /^(\w[\w.-]*)(?:@(.+))?$/.exec(reference)?.slice(1) ?? []
+  const [, path, place] = /^(.+)@([^/@]+)$/.exec(reference) ?? []
+  const whole = cleanPath(reference)
+  return path === undefined || volumesNamed(catalog, whole).length > 0
+    ? [whole]
+    : [cleanPath(path), place]
 }
 
 /**

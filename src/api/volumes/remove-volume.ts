@@ -7,6 +7,7 @@ import { nodeById } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '#model/observed.ts'
 import { listCopies, type VolumeCopy } from '#model/volumes/copies.ts'
 import { setAsideAtMs } from '#model/volumes/folders.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { copiesThatStay, findRemovalRisk } from '#model/volumes/removal.ts'
 import { copiesOf } from '#model/volumes/report.ts'
 import { usesByName, usesOfHome, holdsVolume, type VolumeUse } from '#model/volumes/users.ts'
@@ -98,7 +99,7 @@ export const removeOwnCopy: ApiHandler<'DELETE /mesh/volumes/self/{}'> = async (
 
 /** Splits off the name of a folder that was set aside. Any other suffix stays, and so selects nothing. */
 function splitFolder(reference: string): [string, string?] {
-  const [, start = '', folder = ''] = /^([^/]+)\/(.+)$/.exec(reference) ?? []
+  const [, start = '', folder = ''] = /^(.+)\/([^/]+)$/.exec(reference) ?? []
   return setAsideAtMs(folder) === null ? [reference] : [start, folder]
 }
 
@@ -257,7 +258,9 @@ async function removeHome(
   const remaining: NodeId[] = isListed && !isHomeRemoved ? [home] : []
   const homes = volumesNamed(view.catalog, name).map((other) => other.home)
   for (const { node, record } of copiesOf(view, name)) {
-    if (homes.includes(node.id)) continue
+    if (homes.includes(node.id) || (isKeptFolder(name) && !record.marker && !record.folders)) {
+      continue
+    }
     // Such a node may have its copy on a disk that is not mounted.
     const isKept = staying.has(node.id) || record.isOtherFolder === true
     const isRemoved = !isKept && (await removeCopy(context, name, node.id).catch(() => false))
@@ -266,13 +269,14 @@ async function removeHome(
 
   const copies = listCopies(view, volume)
   await retryOnContention(context, async (current) => {
-    const changes = endHome(context, current, volume, remaining.length > 0)
+    // A folder stays with its files, and its next service is meant to find them.
+    const changes = endHome(context, current, volume, remaining.length > 0 && !isKeptFolder(name))
     if (changes.length > 0) await context.write(changes)
   })
 
   return [
     ...(device === undefined ? [] : [`the data in ${device} was not removed`]),
-    ...remaining.map((node) => {
+    ...(isKeptFolder(name) ? [] : remaining).map((node) => {
       const place = nameOfNode(view, node)
       const ids = copies.flatMap(({ ID, NodeID, HasData }) =>
         NodeID === node && HasData ? ID : [],

@@ -1,6 +1,9 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
+import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
+import { humanBytes } from '#model/formats/units.ts'
+import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { relevantProblems } from '../backup/planning/program-problems.ts'
 import { cleanupErrorOf } from '#model/backup/repository.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
@@ -41,6 +44,7 @@ export const backupsCheck: DoctorCheck = {
   needsManager: true,
   findings: (examination) => [
     ...checkBackups(backupOverviewOf(examination.view.catalog, examination.nowMs)),
+    ...checkLargeFolders(examination),
     ...checkNodes(examination),
   ],
   needsNodes: true,
@@ -77,6 +81,22 @@ function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOvervi
       `add a target elsewhere with ${addTarget}`,
     ),
   ]
+}
+
+/** Reports the folders whose next backup will be refused for their size. After that, the failure is reported. */
+function checkLargeFolders({ view: { catalog, observed } }: Examination): Finding[] {
+  const names = backupSubjectsOf(catalog).flatMap(({ volume, settings, isCovered, body }) => {
+    if (!volume?.home || !isKeptFolder(volume.name) || !isCovered) return []
+    const isAsked = settings.include === 'all' || settings.dump !== null
+    const bytes = observed.volumes.get(volume.home)?.get(volume.name)?.sizeBytes ?? 0
+    const hasFailed = body.Outcomes.backup?.Result === 'failed'
+    return bytes > maxUnaskedBytes && !isAsked && !hasFailed ? volume.name : []
+  })
+  return [...new Set(names)].map((name) => ({
+    severity: 'error',
+    what: `${name} is not backed up, because it holds more than ${humanBytes(maxUnaskedBytes)}`,
+    hint: wordRemedy(dataRemedies.decideOnSize),
+  }))
 }
 
 /** Reports a pruning or a trial restore that could not end. Neither says that a backup is bad. */

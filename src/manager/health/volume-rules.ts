@@ -10,6 +10,7 @@ import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { howToKeep, isCachePath } from '#model/volumes/image-volumes.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { membersOf } from '#model/volumes/members.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import { findImmovable, groupOf } from '#model/volumes/transfer-groups.ts'
@@ -61,6 +62,7 @@ export const volumesCheck: DoctorCheck = {
       }),
     )
   },
+  notes: ({ view }) => noteCopiedFolders(view),
   gaps(examination) {
     const { view, nodes } = examination
     const silent = namesOf(nodes.filter(({ result }) => result.kind !== 'observed'))
@@ -80,6 +82,27 @@ export const volumesCheck: DoctorCheck = {
     ]
     return counts.length > 0 ? counts.join(', ') : { skipped: 'there is no kept volume' }
   },
+}
+
+/** Most folders that the note about their other copies names. */
+const maxNotedFolders = 5
+
+/** Names the kept folders that other nodes have files in too, as if something synchronized them. */
+function noteCopiedFolders(view: ClusterView): string[] {
+  const copied = keptVolumes(view).flatMap(({ Name, Home, Services, Copies }) => {
+    const others = Copies.filter(({ Kind, HasData }) => Kind === 'stray' && HasData)
+    if (!isKeptFolder(Name) || Home === '' || Services.length === 0 || others.length === 0) {
+      return []
+    }
+    const nodes = listOf(others.map(({ Node }) => Node))
+    return `${Name} keeps ${listOf(Services)} on ${Home}, but has files on ${nodes} too; if every node has the same data, list its mount in mesh.volume.shared`
+  })
+  const more = copied.length - maxNotedFolders
+  if (more <= 0) return copied
+  return [
+    ...copied.slice(0, maxNotedFolders),
+    `other nodes also have ${countOf(more, 'further folder')}; see \`meshctl volume inspect\``,
+  ]
 }
 
 /**

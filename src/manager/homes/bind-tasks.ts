@@ -1,8 +1,8 @@
 // Sets homes, and keeps the volumes that each task lists in line with the catalog.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import type { ServiceView } from '#model/service.ts'
-import { compareTaskStates, type TaskView } from '#model/task.ts'
+import { servicesInStack, stackOfService, type ServiceView } from '#model/service.ts'
+import { compareTaskStates, hasRun, type TaskView } from '#model/task.ts'
 import type { ClassifiedMount } from '#model/volumes/mounts.ts'
 import { isHeld, type Volume, type VolumeView } from '#model/volumes/volume.ts'
 import type { HomeReader } from './home-store.ts'
@@ -40,13 +40,35 @@ function bind(
 ): string[] {
   let body = withService(volume.body, service)
   if (body.IsShared !== true) {
-    if (body.Home === null) body = { ...body, Home: node, Setup: body.Setup ?? 'as-is' }
+    if (body.Home === null) {
+      body = { ...body, Home: node, Setup: body.Setup ?? 'as-is' }
+      if (mount.isBind) requeueStack(store, service)
+    }
+    body = withStartedServices(store, body, service)
     if (service.mode.kind === 'replicated' && !mount.isPerSlot) {
       body = withSlot(store, body, service.id, task.slot)
     }
   }
   store.volumes.replace(volume, body)
   return body.IsShared === true ? [] : [volume.id]
+}
+
+/** Has the other services of a stack reviewed, whose running tasks may use a folder that has become kept. */
+function requeueStack(store: HomeStore, service: ServiceView): void {
+  const stack = stackOfService(service)
+  const others = stack === undefined ? [] : servicesInStack(store.catalog, stack)
+  for (const { id } of others) if (id !== service.id) store.requeueAt(id, store.nowMs)
+}
+
+/** Notes whether a service has run on a volume. The catalog forgets the tasks that would show it. */
+function withStartedServices(store: HomeStore, body: Volume, service: ServiceView): Volume {
+  const { Name, StartedServices = [] } = body
+  if (StartedServices.includes(service.id)) return body
+  const mountsIt = (task: TaskView): boolean =>
+    keptMountsOf(store, task, service).some(({ source }) => source === Name)
+  const existing = StartedServices.filter((id) => store.catalog.get('service', id) !== undefined)
+  const hasStarted = store.tasksOf(service.id).some((task) => hasRun(task) && mountsIt(task))
+  return { ...body, StartedServices: hasStarted ? [...existing, service.id] : existing }
 }
 
 function withSlot(store: HomeStore, { Slots, ...body }: Volume, id: string, slot: number): Volume {
@@ -86,7 +108,9 @@ function review(store: HomeStore, placed: TaskOnNode): boolean {
   if (task.hasEnded) return true
   const KeptVolumes: string[] = []
   for (const mount of keptMountsOf(store, task, service)) {
-    const volume = listed.find(({ name }) => name === mount.source) ?? claim(store, mount, placed)
+    const known = listed.find(({ name }) => name === mount.source)
+    if (known === undefined && readsOtherFolder(store, mount, placed)) continue
+    const volume = known ?? claim(store, mount, placed)
     if (volume === null) return false
     KeptVolumes.push(...bind(store, volume, mount, placed))
   }
@@ -103,6 +127,19 @@ function mustLeave(volume: VolumeView, { task, node }: TaskOnNode): boolean {
   if (volume.home !== node || isHeld(volume)) return true
   return volume.body.Setup === 'empty' && compareTaskStates(task.state, 'ready') >= 0
 }
+
+/**
+ * Whether a task reads the path of a kept folder on a node that is not its home. It may go on, and
+ * its successor goes to the home.
+ */
+const readsOtherFolder = (
+  store: HomeStore,
+  mount: ClassifiedMount,
+  { node }: TaskOnNode,
+): boolean =>
+  mount.isBind &&
+  !mount.isWritable &&
+  !store.volumes.named(mount.source).some(({ home }) => home === node)
 
 /** Returns the volume for a mount that an assigned task does not list, or null if it must stop. */
 function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): VolumeView | null {

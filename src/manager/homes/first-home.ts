@@ -3,7 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { namespaceLabel, servicesOf, type ServiceView } from '#model/service.ts'
 import { runningAtMs } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
-import { namedMountsOf } from '#model/volumes/users.ts'
+import { volumeMountsOf } from '#model/volumes/users.ts'
 import { findDataFault, isHeld, type VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import { keepsVolumes, volumeFor, type HomeStore } from './kept-mounts.ts'
@@ -44,7 +44,7 @@ export function nodesForGroup(reader: HomeReader, first: VolumeView): NodeId[] {
   for (const volume of volumes.values()) {
     for (const service of usersOf(reader, volume).filter(({ id }) => !services.has(id))) {
       services.set(service.id, service)
-      for (const mount of namedMountsOf(service)) {
+      for (const mount of volumeMountsOf(reader.catalog, service)) {
         const isKept = mount.class === 'kept' && !mount.isPerSlot
         const other = isKept ? volumeFor(reader, service, mount) : undefined
         if (other !== undefined && other.body.IsShared !== true) volumes.set(other.id, other)
@@ -77,15 +77,17 @@ export function releaseUnusedHomes(store: HomeStore): void {
 
 function isUnused(store: HomeStore, volume: VolumeView, home: NodeId): boolean {
   const { id, name, body } = volume
-  // The directory of `o=bind` is also empty while its disk is not mounted.
   const record = volumeRecordOf(store, home, name)
-  if (record?.device ?? body.Device ?? body.Setup ?? body.Transfer ?? body.LastTransfer) {
-    return false
-  }
+  // A folder, also that of `o=bind`, is empty while its disk is not mounted.
+  const isNeverCreated = record?.pathKind === 'missing' && body.HasHadData !== true
+  if ((record?.device ?? body.Device) !== undefined && !isNeverCreated) return false
+  if (body.Setup ?? body.Transfer ?? body.LastTransfer) return false
   if (isHeld(volume) || record === undefined || findDataFault(volume, record) !== null) return false
   // The next survey ignores other workers, so their records do not hold the task here either.
   const witnesses = store.nodes().filter((node) => node.id === home || node.role === 'manager')
-  if (witnesses.some((node) => volumeRecordOf(store, node.id, name)?.hasData)) return false
+  if (!isNeverCreated && witnesses.some((node) => volumeRecordOf(store, node.id, name)?.hasData)) {
+    return false
+  }
   return store
     .tasksOn(home)
     .filter((task) => task.body.KeptVolumes?.includes(id))

@@ -1,9 +1,11 @@
 // Brings the volumes of the catalog in line with what nodes report and what specs say.
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
+import type { VolumeRecord } from '#model/observed.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
 import { isLaterEntryOf, isNodeLost } from '#model/volumes/copies.ts'
 import { withoutExpiredMark } from '#model/volumes/forced-recovery.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { deviceInSpecs } from '#model/volumes/users.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { claimsOf, volumeRecordOf, type HomeReader } from './home-store.ts'
@@ -50,17 +52,25 @@ function withHistory(
   return hasData && isCurrent && !body.HasHadData ? { ...body, HasHadData: true } : body
 }
 
+/** Returns the body with `IsFile` as the home reports it. A path that is missing keeps what it was. */
+function withPathKind(volume: Volume, { pathKind }: VolumeRecord): Volume {
+  if (!isKeptFolder(volume.Name) || pathKind === 'missing') return volume
+  const { IsFile: _before, ...body } = volume
+  return pathKind === 'file' ? { ...body, IsFile: true } : body
+}
+
 function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void {
   const { id, name, epoch } = volume
   const record = volumeRecordOf(reader, home, name)
   if (record === undefined) return
   const { marker, proof } = record
-  const { Setup, IsRestored: _confirmed, ...body } = volume.body
+  const { Setup, IsRestored: _confirmed, ...body } = withPathKind(volume.body, record)
   const hasKey = marker?.id === id && marker.epoch >= epoch && proof !== undefined
   const keyed = hasKey ? { ...body, MarkerKey: { Epoch: epoch, Key: proof.key } } : body
   const isMarked = marker?.id === id && marker.epoch === epoch && record.isUnconfirmed !== true
 
-  if (Setup === undefined) {
+  // The running task of a folder gives it a home before other nodes have reported it as shared.
+  if (Setup === undefined && !(isKeptFolder(name) && record.isShared)) {
     if (hasKey) reader.volumes.replace(volume, keyed)
   } else if (!record.exists) {
     if (record.isOpaque === true) reader.volumes.replace(volume, { ...body, Setup: 'as-is' })

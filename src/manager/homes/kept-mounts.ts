@@ -6,6 +6,7 @@ import type { Task } from '#model/docker.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, type TaskView } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
+import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, type HomeReader } from './home-store.ts'
@@ -45,6 +46,7 @@ export function keptMountsOf(
   if (!task.spec.settings.Mounts?.length || !keepsVolumes(store)) return []
   const isKept = (mount: ClassifiedMount): boolean => {
     if (mount.class !== 'kept' && mount.class !== 'replicated') return false
+    if (mount.isBind && !hasFolderHome(store, service, mount)) return false
     if (mount.isPerSlot) return true
     if (service.mode.kind !== 'replicated') {
       // The parallel tasks of a job run where the data is, but give it no home.
@@ -53,8 +55,18 @@ export function keptMountsOf(
     const hasHome = mount.class === 'kept' || ownVolumeOf(store, service, mount) !== undefined
     return hasHome && task.slot === homeSlotOf(store, service)
   }
-  const mounts = classifyTaskMounts(task, service).filter(isKept)
+  const all = withKeptFolders(store.catalog, service, classifyTaskMounts(task, service))
+  // Of several mounts of one folder, a writable one is listed.
+  const mounts = all
+    .filter(isKept)
+    .toSorted((a, b) => Number(a.isBind && a.isWritable) - Number(b.isBind && b.isWritable))
   return [...new Map(mounts.map((mount) => [mount.source, mount])).values()]
+}
+
+/** Whether a folder has a home, or is to get one. Several replicas keep only the home that one had. */
+function hasFolderHome(reader: HomeReader, service: ServiceView, mount: ClassifiedMount): boolean {
+  if (ownVolumeOf(reader, service, mount) !== undefined) return true
+  return mount.class === 'kept' && keepsFolders(reader.catalog)
 }
 
 /** The slot of a replicated service that has its kept volumes. Null if it mounts no such volume. */
@@ -85,11 +97,11 @@ export function pickSlotsByData(
   return slots.toSorted((left, right) => order(right) - order(left)).slice(0, count)
 }
 
-function localMountsOf(store: HomeStore, { id, body }: ServiceView): ClassifiedMount[] {
+function localMountsOf(store: HomeStore, service: ServiceView): ClassifiedMount[] {
   if (!keepsVolumes(store)) return []
-  return classifyMounts(body.Spec, 1, id).filter(
-    (mount) => mount.class === 'kept' || mount.class === 'replicated',
-  )
+  return withKeptFolders(store.catalog, service, classifyMounts(service.body.Spec, 1, service.id))
+    .filter((mount) => mount.class === 'kept' || mount.class === 'replicated')
+    .filter((mount) => !mount.isBind || hasFolderHome(store, service, mount))
 }
 
 /** The volume that lists the service, also from before a `stack rm`. */

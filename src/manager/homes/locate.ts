@@ -2,7 +2,13 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { adviseRestore, describeCopy, fallbacksOf, restoreCommand } from '#model/volumes/advice.ts'
+import {
+  adviseMove,
+  adviseRestore,
+  describeCopy,
+  fallbacksOf,
+  restoreCommand,
+} from '#model/volumes/advice.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
 import { adviseOnLostHome } from '#model/volumes/failover.ts'
@@ -36,8 +42,12 @@ export interface VolumeProblem extends FilterRejection {
 /** Where the data of a volume is. */
 export type VolumeLocation =
   | { readonly kind: 'node'; readonly node: NodeView }
-  /** The volume has no data yet, so any node can become its home. */
-  | { readonly kind: 'anywhere'; readonly preferred: readonly NodeId[] }
+  /** The volume has no data yet, so any node can become its home. With `only`, it is one of those. */
+  | {
+      readonly kind: 'anywhere'
+      readonly preferred: readonly NodeId[]
+      readonly only?: readonly NodeView[]
+    }
   | { readonly kind: 'shared' }
   | { readonly kind: 'wait'; readonly problem: VolumeProblem }
 
@@ -132,7 +142,7 @@ function locateOn(reader: HomeReader, volume: VolumeView, node: NodeView): Volum
   // A move by hand would probably put a member beside another member.
   const isMember = nodesOfOtherMembers(reader, [volume]).size > 0
   const activate = `meshctl node update --availability active ${node.name}`
-  const hint = isMember ? activate : `${moveHint(name)}, or ${activate}`
+  const hint = isMember ? activate : `${adviseMove(name)}, or ${activate}`
   const why = body.Drain === undefined ? '' : `; it was not moved: ${body.Drain.Reason}`
   return wait('drained', `volume ${name} is on ${node.name}, which is drained${why}`, hint)
 }
@@ -155,6 +165,7 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
   const result = survey(reader, volume)
   if (result.kind === 'shared') return result
   if (result.kind === 'none') return { kind: 'anywhere', preferred: result.preferred }
+  if (result.kind === 'among') return { kind: 'anywhere', preferred: [], only: result.nodes }
   if (result.kind === 'found') {
     const location = locateOn(reader, volume, result.node)
     if (location.kind !== 'wait' || location.problem.kind === 'starting') return location
@@ -178,7 +189,8 @@ function locateData(reader: HomeReader, volume: VolumeView): VolumeLocation {
 
 const maxListedNodes = 5
 
-function listNames(nodes: readonly NodeView[]): string {
+/** Names the first few nodes. */
+export function listNames(nodes: readonly NodeView[]): string {
   const names = nodes.slice(0, maxListedNodes).map(({ name }) => name)
   return names.join(', ') + (nodes.length > names.length ? ' and others' : '')
 }
@@ -208,9 +220,6 @@ export function describeWait(
   return `${reason}${onDisk}; ${backup ? `last backup at ${backup.At}` : 'it has no backup'}`
 }
 
-/** The hint for a home that cannot take a task. */
-export const moveHint = (name: string): string => `meshctl volume move ${name} NODE`
-
 /** Returns why no task could start on a volume now, or null. It works on any manager. */
 export function findVolumeProblem(view: ClusterView, volume: VolumeView): VolumeProblem | null {
   const { catalog, observed } = view
@@ -227,5 +236,5 @@ export function findVolumeProblem(view: ClusterView, volume: VolumeView): Volume
   const excluded = usersOf(reader, volume).find((user) => !suitsAll(location.node, [user]))
   if (excluded === undefined) return null
   const reason = `volume ${volume.name} is on ${location.node.name}, which the constraints of ${excluded.name} exclude`
-  return { kind: 'excluded', reason, hint: moveHint(volume.name) }
+  return { kind: 'excluded', reason, hint: adviseMove(volume.name) }
 }

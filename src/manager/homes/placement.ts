@@ -6,6 +6,7 @@ import { presenceOf } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
 import { newestFirst, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
+import { adviseMove } from '#model/volumes/advice.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
@@ -23,7 +24,7 @@ import {
   withService,
   type HomeStore,
 } from './kept-mounts.ts'
-import { describeWait, locateVolume, moveHint } from './locate.ts'
+import { describeWait, listNames, locateVolume } from './locate.ts'
 
 type NodeCheck = DataPlacement['check']
 
@@ -63,7 +64,9 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
       store.volumes.replace(volume, { ...volume.body, IsShared: true })
       checks.push((node) => checkShared(store, volume, node))
     } else if (location.kind === 'anywhere') {
-      checks.push((node) => checkNewHome(store, volume, node))
+      checks.push(
+        (node) => checkNewHome(store, volume, node) ?? checkAmong(volume, location.only, node),
+      )
       preferred = narrow(location.preferred, nodesForGroup(store, volume)) ?? preferred
       const atMs = stackCompleteAtMs(store, service, volume)
       if (atMs !== null) settling = { volume: volume.name, atMs }
@@ -71,7 +74,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
       home ??= { node: location.node, volume: volume.name }
     } else {
       const reason = `volume ${home.volume} is on ${home.node.name}, but volume ${volume.name} is on ${location.node.name}`
-      const hint = `meshctl volume move ${volume.name} ${home.node.name}`
+      const hint = adviseMove(volume.name, home.node.name)
       return waitFor({ reason, hint, volumes: [home.volume, volume.name] })
     }
   }
@@ -90,7 +93,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
     return awaitPreferred(store, task, preferred) ?? { check, preferred, avoided }
   }
   const reason = `volume ${home.volume} is on ${home.node.name}`
-  const elsewhere = { reason, hint: moveHint(home.volume), volumes: [home.volume] }
+  const elsewhere = { reason, hint: adviseMove(home.volume), volumes: [home.volume] }
   return { check, preferred, home: { node: home.node.id, ...elsewhere } }
 }
 
@@ -182,6 +185,17 @@ function checkNewHome(
   if (suitsAll(node, users) || !store.nodes().some((other) => suitsAll(other, users))) return null
   const hint = `the services that share it must fit one node: ${users.map((user) => user.name).join(', ')}`
   return { reason: `another service with volume ${name} does not fit`, hint, volumes: [name] }
+}
+
+/** Rejects a node that lacks a folder, or its files, which other nodes have. */
+function checkAmong(
+  { name }: VolumeView,
+  only: readonly NodeView[] | undefined,
+  node: NodeView,
+): FilterRejection | null {
+  if (only === undefined || only.some(({ id }) => id === node.id)) return null
+  const hint = 'let the task fit one of those nodes, or copy the folder'
+  return { reason: `${name} is on ${listNames(only)}`, hint, volumes: [name] }
 }
 
 /**

@@ -4,8 +4,10 @@ import type { NodeView } from '#model/node.ts'
 import { presenceOf } from '#model/observed.ts'
 import { runningAtMs, tasksOfService } from '#model/task.ts'
 import { confirmsShared, hasSecret, suitsAll } from '#model/volumes/claims.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { classifyTaskMounts } from '#model/volumes/mounts.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { findFolderHomes, isSuperseded } from './folder-survey.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import type { HomeStore } from './kept-mounts.ts'
 
@@ -16,6 +18,8 @@ export type SurveyResult =
   | { readonly kind: 'shared' }
   | { readonly kind: 'found'; readonly node: NodeView }
   | { readonly kind: 'several'; readonly nodes: readonly NodeView[] }
+  /** Any of these nodes may become the home of a folder, and no other. */
+  | { readonly kind: 'among'; readonly nodes: readonly NodeView[] }
   /** Only nodes that the constraints exclude have data. */
   | { readonly kind: 'excluded'; readonly nodes: readonly NodeView[] }
   /**
@@ -30,12 +34,11 @@ const responseTimeoutMs = 30_000
 /** The nodes whose records count. Once a volume has had a home, a worker needs the marker's secret. */
 function witnessesOf(reader: HomeReader, { id, name, epoch, body }: VolumeView): NodeView[] {
   const others = reader.volumes.named(name).filter((other) => other.id !== id)
+  const isNew = epoch === 1 || (isKeptFolder(name) && body.HasHadData !== true)
   return reader
     .nodes()
     .filter((node) => node.runtime === 'docker' && !others.some(({ home }) => home === node.id))
-    .filter(
-      (node) => epoch === 1 || node.role === 'manager' || hasSecret(reader.observed, node, body),
-    )
+    .filter((node) => isNew || node.role === 'manager' || hasSecret(reader.observed, node, body))
 }
 
 const hasResponded = (reader: HomeReader, { id, name }: VolumeView, node: NodeView): boolean =>
@@ -94,6 +97,14 @@ export function survey(reader: HomeReader, volume: VolumeView): SurveyResult {
   const users = usersOf(reader, volume)
   const suitable = nodes.filter((node) => suitsAll(node, users))
   if (isShared && sharing.some((node) => suitable.includes(node))) return { kind: 'shared' }
+  if (isKeptFolder(volume.name)) {
+    const homes = findFolderHomes(reader, volume, suitable)
+    const [only] = homes
+    const isDecided =
+      only !== undefined && homes.length === 1 && (suitable.length > 1 || hasData(only))
+    return isDecided ? { kind: 'found', node: only } : { kind: 'among', nodes: homes }
+  }
+
   const [first, ...more] = suitable.filter(hasData)
   if (first !== undefined) {
     return more.length > 0
@@ -137,7 +148,10 @@ function formerNodesOf(reader: HomeReader, volume: VolumeView): ReadonlySet<Node
   return new Set(tasks.map(({ node }) => node))
 }
 
-/** Ends the surveys that no service waits for any more, so that a later one gets current answers. */
+/**
+ * Ends the surveys that no service waits for any more, so that a later one gets current answers. It
+ * also ends the home of a folder that is no longer kept on its own.
+ */
 export function endUnusedSurveys(reader: HomeReader): void {
   for (const volume of reader.volumes.all()) {
     const {
@@ -150,8 +164,8 @@ export function endUnusedSurveys(reader: HomeReader): void {
       ...decisions
     } = volume.body
     const isSurvey = Home === null && Epoch === 1 && Object.keys(decisions).length === 0
-    if (isSurvey && Services.length > 0 && usersOf(reader, volume).length === 0) {
-      reader.volumes.remove(volume)
-    }
+    const mayEnd = isSurvey || isKeptFolder(volume.name)
+    if (!mayEnd || Services.length === 0 || usersOf(reader, volume).length > 0) continue
+    if (isSurvey || isSuperseded(reader, volume)) reader.volumes.remove(volume)
   }
 }

@@ -25,7 +25,14 @@ export const stateRepositoryName = 'cluster'
  * cannot displace the backups of an earlier one.
  */
 export const volumeRepositoryName = (name: string, id: string): string =>
-  `volume-${name.slice(0, 100)}-${id.slice(0, 8)}`
+  `${name.startsWith('/') ? `folder-${pathInName(name)}` : `volume-${name.slice(0, 100)}`}-${id.slice(0, 8)}`
+
+/** Shortens a path or a volume's name to a part of a repository's name. It cannot be reversed. */
+export const pathInName = (path: string): string =>
+  path
+    .replace(/^\//, '')
+    .replaceAll(/[^\w-]/g, '_')
+    .slice(-60)
 
 /**
  * The folder of the target that takes a volume's backups in one epoch. Each folder is a restic repository
@@ -155,6 +162,8 @@ export interface TrialCheck {
   readonly IsDump: boolean
   /** Where the service mounts the volume. */
   readonly Target: string
+  /** The part of a kept folder that the service mounts. */
+  readonly Subpath?: string
   readonly Image: string
   readonly Env: readonly string[]
   readonly User: string

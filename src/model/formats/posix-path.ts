@@ -27,3 +27,15 @@ export function resolvePath(path: string, { directory, home }: PathBase): string
 
 /** Returns the folder that contains an absolute path. */
 export const directoryOf = (path: string): string => cleanPath(`${path}/..`)
+
+/** Whether `path` is the absolute path `folder`, or lies in it. */
+export function containsPath(folder: string, path: string): boolean {
+  const outer = cleanPath(folder)
+  return `${cleanPath(path)}/`.startsWith(outer === '/' ? outer : `${outer}/`)
+}
+
+/** Lists the folders below the root that lead to a clean absolute path, and then that path. */
+export function pathsDownTo(path: string): string[] {
+  const segments = path.split('/')
+  return segments.slice(1).map((_, depth) => segments.slice(0, depth + 2).join('/'))
+}

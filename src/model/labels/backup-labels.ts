@@ -84,7 +84,7 @@ const rows = {
   'mesh.backup.include': {
     section,
     description:
-      'Also backs up these bind mounts, and these volumes of a global service or of several replicas. Each node with a task backs up its own data.',
+      'Also backs up these mounts: a folder above 10 GiB, or data without a home, as that of a global service or of several replicas. Each node with a task backs up its own.',
     ...mountTargets('/data,/uploads'),
   },
   'mesh.backup.exclude': {

@@ -26,13 +26,15 @@ export type BackupTargetUpdate = {
   readonly [Field in 'Address' | 'Secret' | 'Schedule' | 'TimeZone']?: string | undefined
 }
 
-/** One entry of `GET /mesh/backups/gaps`: a writable mount that no backup holds, and that no label excludes. */
+/** One entry of `GET /mesh/backups/gaps`: a writable mount that no backup holds. */
 export interface SkippedMount {
   readonly Service: string
   /** The name of the volume or the path, or the mount's target if it has neither. */
   readonly Mount: string
   readonly Reason: string
   readonly Remedy: string
+  /** A label has decided that. Only a request with `excluded` gets such entries. */
+  readonly IsExcluded?: true
 }
 
 /** The response to `POST /mesh/backup-targets`. */

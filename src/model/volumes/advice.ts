@@ -1,14 +1,23 @@
 // What an operator is told to do with the copies of a volume. No step loses the newest one.
+import { quoteShellWord } from '../formats/shell-words.ts'
 import type { ClusterView } from '../observed.ts'
 import { findCommonRun, isOfRun, readableBackups } from './common-run.ts'
 import { listCopies, timeOf, type VolumeCopy } from './copies.ts'
+import { isKeptFolder } from './kept-folders.ts'
 import { findServiceWithPartner } from './members.ts'
 import { groupOf } from './transfer-groups.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
 
 /** The start of the command that restores this volume, and no other of its name. */
 export const restoreCommand = ({ catalog }: ClusterView, { id, name }: VolumeView): string =>
-  `meshctl volume restore ${volumesNamed(catalog, name).length > 1 ? id : name}`
+  `meshctl volume restore ${volumesNamed(catalog, name).length > 1 ? id : quoteShellWord(name)}`
+
+/** Tells the operator how a volume gets to another node. meshd does not move the user's folder. */
+export function adviseMove(name: string, node = 'NODE'): string {
+  if (!isKeptFolder(name)) return `meshctl volume move ${name} ${node}`
+  const path = quoteShellWord(name)
+  return `while its tasks are stopped, meshctl backup run ${path} and then meshctl volume restore ${path} --node ${node}`
+}
 
 /** The copies of a volume's own data that could take the place of the live one, the newest first. */
 export function fallbacksOf(copies: readonly VolumeCopy[]): VolumeCopy[] {

@@ -15,6 +15,7 @@ import { serviceById } from '../service.ts'
 import { tasksOfNode, type TaskView } from '../task.ts'
 import { claimsTo, type VolumeClaim } from './claims.ts'
 import { dataFolder, isExpiring, setAsideAtMs } from './folders.ts'
+import { isKeptFolder } from './kept-folders.ts'
 import { classifyTaskMounts } from './mounts.ts'
 import { servicesOfVolume } from './users.ts'
 import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
@@ -81,16 +82,21 @@ export function isNodeStarting({ catalog, observed }: ClusterView, id: NodeId): 
 export const isLaterEntryOf = (node: NodeView, earlier: NodeView): boolean =>
   node.hostname === earlier.hostname && node.createdAtMs > earlier.createdAtMs
 
-/** The repositories of a volume, and those of removed volumes of its name. */
+/**
+ * The repositories of a volume, and those of removed volumes of its name. A kept folder also has the
+ * backups that `mesh.backup.include` took of it before it had a home.
+ */
 export const repositoriesFor = (
   { catalog }: { readonly catalog: CatalogReader },
   owner: { readonly id: string | null; readonly name: string },
 ): BackupRepository[] =>
-  repositoriesOf(catalog).filter(
-    ({ Volume }) =>
-      Volume?.Name === owner.name &&
-      (Volume.ID === owner.id || volumeById(catalog, Volume.ID) === undefined),
-  )
+  repositoriesOf(catalog).filter(({ Volume, Mount, NextAtMs }) => {
+    if (Volume?.Name === owner.name) {
+      return Volume.ID === owner.id || volumeById(catalog, Volume.ID) === undefined
+    }
+    const hasEnded = Mount?.Source === owner.name && NextAtMs === undefined
+    return hasEnded && isKeptFolder(owner.name) && volumeById(catalog, owner.id ?? '') !== undefined
+  })
 
 /**
  * Lists the copies of a volume, the newest first. It reads only the catalog and the nodes' records.

@@ -6,7 +6,7 @@ import type { ClusterView } from '../observed.ts'
 import { adviseRestore, fallbacksOf } from './advice.ts'
 import { isNodeLost, listCopies } from './copies.ts'
 import { findServiceWithPartner } from './members.ts'
-import { servicesOfVolume, namedMountsOf, holdsVolume } from './users.ts'
+import { servicesOfVolume, volumeMountsOf, holdsVolume } from './users.ts'
 import type { VolumeView } from './volume.ts'
 
 /**
@@ -24,7 +24,7 @@ export type FailoverState = 'possible' | 'running' | 'member' | 'manual' | 'unus
 /** Lists the names of the services that want a task on a volume. */
 export const servicesWaitingFor = ({ catalog }: ClusterView, volume: VolumeView): string[] =>
   servicesOfVolume(catalog, volume.body).flatMap((service) => {
-    const mount = namedMountsOf(service).find(({ source }) => source === volume.name)
+    const mount = volumeMountsOf(catalog, service).find(({ source }) => source === volume.name)
     return mount !== undefined && holdsVolume({ service, mount }) ? service.name : []
   })
 

@@ -19,7 +19,7 @@ import type { TaskView } from '../task.ts'
  *   service got a home while it had one replica, that replica stays there.
  * - `per-node`: a local volume of a global service, or one whose name depends on the node.
  * - `shared`: a network file system, another driver, or listed in `mesh.volume.shared`.
- * - `bind`: a path of the node.
+ * - `bind`: a path of the node. `withKeptFolders` tells which of them are `kept`.
  * - `disposable`: anonymous, named after the task, tmpfs, or listed in `mesh.volume.cache`.
  */
 export type MountClass = 'kept' | 'replicated' | 'per-node' | 'shared' | 'bind' | 'disposable'
@@ -39,6 +39,8 @@ export interface ClassifiedMount {
   readonly isPerSlot: boolean
   /** The `device` option of a local volume, such as the directory of `o=bind`. */
   readonly device?: string
+  /** Where the mounted path lies in the kept folder `source`, if it is not that folder itself. */
+  readonly subpath?: string
 }
 
 /** The names that Docker's `local` driver accepts. */

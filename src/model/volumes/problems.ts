@@ -3,8 +3,9 @@ import { nodeById } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { serviceByName } from '../service.ts'
 import { tasksOfService } from '../task.ts'
-import { adviseOnStray, restoreCommand } from './advice.ts'
+import { adviseMove, adviseOnStray, restoreCommand } from './advice.ts'
 import { isNodeLost, isNodeStarting, type VolumeCopy } from './copies.ts'
+import { isKeptFolder } from './kept-folders.ts'
 import { describeRunningMembers, membersOf } from './members.ts'
 import { replicaName } from './transfer.ts'
 import { holdsVolume, type VolumeUse } from './users.ts'
@@ -158,7 +159,7 @@ function checkStart(
     const isStarting = volume.home !== null && isNodeStarting(view, volume.home)
     const Remedy = isStarting
       ? awaitStartHint
-      : `let the task fit that node, or meshctl volume move ${volume.name} NODE`
+      : `let the task fit that node, or ${adviseMove(volume.name)}`
     return [{ Severity: 'error', Nodes, Problem, Remedy }]
   }
 
@@ -184,7 +185,9 @@ function checkStrayCopies(
   // Otherwise another copy may be the one to return to, and `checkStart` names it.
   if (live?.Kind !== 'live' || live.Unavailable !== '') return []
   if (uses.some(({ mount }) => mount.class !== 'kept')) return []
-  const strays = copies.filter(({ Kind }) => ['current', 'former', 'stray'].includes(Kind))
+  // Other nodes may have a folder of the same path for any reason, which the doctor only notes.
+  const kinds = isKeptFolder(volume.name) ? ['current', 'former'] : ['current', 'former', 'stray']
+  const strays = copies.filter(({ Kind }) => kinds.includes(Kind))
   const [newest] = strays
   if (newest === undefined) return []
   const Nodes = strays.map(({ Node }) => Node)

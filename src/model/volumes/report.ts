@@ -8,6 +8,7 @@ import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { tasksOfService } from '../task.ts'
 import { listCopies, listPerNodeCopies, type VolumeCopy } from './copies.ts'
 import { failoverStateOf, type FailoverState } from './failover.ts'
+import { isKeptFolder } from './kept-folders.ts'
 import {
   describeDrainWait,
   findProblems,
@@ -107,11 +108,15 @@ export function reportVolumes(view: ClusterView, findObstacle: FindObstacle): Vo
   const homes = Map.groupBy(volumesOf(view.catalog), ({ name }) => name)
   const uses = usesByName(view.catalog)
   const reported = nodesOf(view.catalog).flatMap(({ id }) =>
-    [...(view.observed.volumes.get(id) ?? [])].flatMap(([name, { exists }]) =>
-      exists ? name : [],
+    [...(view.observed.volumes.get(id) ?? [])].flatMap(([name, { exists, folders }]) =>
+      exists && (folders !== undefined || !isKeptFolder(name)) ? name : [],
     ),
   )
-  return [...new Set([...homes.keys(), ...uses.keys(), ...reported])].sort().flatMap((name) => {
+  // A folder of several replicas is no volume.
+  const mounted = [...uses].flatMap(([name, all]) =>
+    all.some(({ mount }) => !mount.isBind || mount.class === 'kept') ? name : [],
+  )
+  return [...new Set([...homes.keys(), ...mounted, ...reported])].sort().flatMap((name) => {
     const named = { homes: homes.get(name) ?? [], uses: uses.get(name) ?? [] }
     if (named.homes.length === 0) return reportWithoutHome(view, name, named.uses)
     return named.homes.map((volume) => reportHome(view, volume, named, findObstacle))

@@ -7,6 +7,7 @@ import { nodeById } from '../node.ts'
 import { taskRecordOf, type ClusterView, type Observed } from '../observed.ts'
 import { serviceByName, type ServiceView } from '../service.ts'
 import { hasEnded, tasksOfNode } from '../task.ts'
+import { withKeptFolders, isKeptFolder } from './kept-folders.ts'
 import { classifyMounts } from './mounts.ts'
 import {
   markRestored,
@@ -66,7 +67,7 @@ export function groupOf(catalog: CatalogReader, first: VolumeView): VolumeGroup 
       .filter(({ isRunnable, body }) => isRunnable && body.KeptVolumes?.includes(volume.id))
       .flatMap((task) => volumesOfTask(catalog, task))
     for (const service of volume.body.Services.flatMap((it) => serviceByName(catalog, it) ?? [])) {
-      const use = findUse(service, volume.name)
+      const use = findUse(catalog, service, volume.name)
       if (use === null) continue
       users.set(`${service.id}.${use.slot}`, { service, slot: use.slot })
       others.push(...use.names.flatMap((name) => volumesNamed(catalog, name)))
@@ -80,12 +81,14 @@ export function groupOf(catalog: CatalogReader, first: VolumeView): VolumeGroup 
 
 /** Finds the slot of a service that mounts a name, and all local volumes of that slot. */
 function findUse(
-  { id, body: { Spec }, mode }: ServiceView,
+  catalog: CatalogReader,
+  service: ServiceView,
   name: string,
 ): { readonly slot: number; readonly names: readonly string[] } | null {
+  const { id, body, mode } = service
   const slots = mode.kind === 'replicated' ? Math.min(Math.max(mode.replicas, 1), maxSlots) : 1
   for (let slot = 1; slot <= slots; slot++) {
-    const mounts = classifyMounts(Spec, slot, id).filter(
+    const mounts = withKeptFolders(catalog, service, classifyMounts(body.Spec, slot, id)).filter(
       (mount) =>
         (mount.class === 'kept' || mount.class === 'replicated') && (slot === 1 || mount.isPerSlot),
     )
@@ -100,6 +103,7 @@ function findUse(
 export function findImmovable(observed: Observed, volume: VolumeView): string | null {
   const { name, body } = volume
   if (isOnSharedStorage(body)) return `volume ${name} is on shared storage`
+  if (isKeptFolder(name)) return `${name} is a path of its node`
   const device = deviceAtHome(observed, volume)
   return device === undefined ? null : `volume ${name} is tied to ${device} on its node`
 }

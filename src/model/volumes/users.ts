@@ -3,10 +3,11 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
 import { isScaledToZero } from '../service-mode.ts'
 import { serviceByName, servicesOf, servingOf, type ServiceView } from '../service.ts'
+import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, type ClassifiedMount } from './mounts.ts'
 import type { Volume, VolumeView } from './volume.ts'
 
-/** One mount of a named volume. */
+/** One mount of a named volume or of a kept folder. */
 export interface VolumeUse {
   readonly service: ServiceView
   readonly mount: ClassifiedMount
@@ -25,6 +26,16 @@ export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[]
     )
   },
 )
+
+const bindMountsOf = memoize(({ id, body }: ServiceView) =>
+  classifyMounts(body.Spec, 1, id).filter(({ isBind }) => isBind),
+)
+
+/** Lists the named volumes of a service, and its mounts of kept folders. */
+export const volumeMountsOf = (catalog: CatalogReader, service: ServiceView): ClassifiedMount[] => [
+  ...namedMountsOf(service),
+  ...withKeptFolders(catalog, service, bindMountsOf(service)).filter(({ device }) => device),
+]
 
 /** Lists the mounts of a service that `matches` selects. A mount whose source names the slot appears for each slot. */
 export function mountsOfSlots(
@@ -53,8 +64,12 @@ export function servicesOfVolume(
   catalog: CatalogReader,
   { Name, Services }: Volume,
 ): ServiceView[] {
-  const mountsIt = ({ id, body: { Spec } }: ServiceView): boolean =>
-    classifyMounts(Spec, 1, id).some(({ source, isPerSlot }) => source === Name || isPerSlot)
+  const mountsIt = (service: ServiceView): boolean =>
+    isKeptFolder(Name)
+      ? volumeMountsOf(catalog, service).some(({ source }) => source === Name)
+      : classifyMounts(service.body.Spec, 1, service.id).some(
+          ({ source, isPerSlot }) => source === Name || isPerSlot,
+        )
   return Services.flatMap((name) => {
     const service = serviceByName(catalog, name)
     return (service && versionsOf(service).find(mountsIt)) ?? []
@@ -68,9 +83,9 @@ const devicesOf = memoize(
     ),
 )
 
-/** Returns the `device` option with which one of these services mounts a name. */
+/** Returns the `device` option with which one of these services mounts a name. A kept folder is its own. */
 export const deviceOf = (services: readonly ServiceView[], name: string): string | undefined =>
-  services.map((service) => devicesOf(service).get(name)).find(Boolean)
+  isKeptFolder(name) ? name : services.map((service) => devicesOf(service).get(name)).find(Boolean)
 
 /** Returns the `device` option with which a service of a volume mounts it. */
 export const deviceInSpecs = (
@@ -90,18 +105,19 @@ export const holdsVolume = ({ service: { mode } }: VolumeUse): boolean => !isSca
 
 /** Groups the mounts of all services by the name of the volume. */
 export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {
-  return Map.groupBy(servicesOf(catalog).flatMap(usesOfService), ({ mount }) => mount.source)
+  const uses = servicesOf(catalog).flatMap((service) => usesOfService(catalog, service))
+  return Map.groupBy(uses, ({ mount }) => mount.source)
 }
 
 /**
- * Lists a service's mounts of named volumes. A name that both versions of a canary mount is listed
+ * Lists a service's mounts of volumes and kept folders. A name that both versions of a canary mount is listed
  * for the first.
  */
-function usesOfService(current: ServiceView): VolumeUse[] {
+function usesOfService(catalog: CatalogReader, current: ServiceView): VolumeUse[] {
   const uses: VolumeUse[] = []
   for (const service of versionsOf(current)) {
     const known = new Set(uses.map(({ mount }) => mount.source))
-    for (const mount of namedMountsOf(service)) {
+    for (const mount of volumeMountsOf(catalog, service)) {
       if (!known.has(mount.source)) uses.push({ service, mount })
     }
   }

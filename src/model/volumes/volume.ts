@@ -15,7 +15,7 @@ import type { TransferFields } from './transfer.ts'
 
 /** The body of a `volume` object. Its id is random, because one name can have several homes. */
 export interface Volume extends TransferFields {
-  /** The engine's name of the volume, with templates expanded. */
+  /** The engine's name of the volume, or the path of a kept folder, with templates expanded. */
   readonly Name: string
   /**
    * The node that has the data; it may have been removed. Null while the nodes are searched for
@@ -31,10 +31,14 @@ export interface Volume extends TransferFields {
   readonly Epoch: number
   /** The names of the services that use this home, or did. They may have been removed. */
   readonly Services: readonly string[]
+  /** The ids of the existing services that have run a task on it. Absent until a leader notes that. */
+  readonly StartedServices?: readonly string[]
   /** By service id: the slot of the replica that has the volume, if that is not slot 1. */
   readonly Slots?: Readonly<Record<string, number>>
   /** The directory or block device that the specs of its services name. Such a volume never moves. */
   readonly Device?: string
+  /** The path of this kept folder leads to a single file. */
+  readonly IsFile?: true
   /** The public key of the secret in the home's marker, and the epoch in which the home reported it. */
   readonly MarkerKey?: { readonly Epoch: number; readonly Key: string }
   /** A home has reported data in it, since an operator last chose to start empty. It may be empty now. */

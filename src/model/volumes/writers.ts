@@ -4,13 +4,15 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { clusterOf } from '../cluster/cluster.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { imageName, taggedNameOf } from '../formats/image-reference.ts'
+import { cleanPath } from '../formats/posix-path.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
 import { servicesOf, type ServiceView } from '../service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '../task.ts'
 import { suitsAll } from './claims.ts'
+import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, writesData, type ClassifiedMount } from './mounts.ts'
-import { namedMountsOf, holdsVolume, type VolumeUse } from './users.ts'
+import { holdsVolume, namedMountsOf, volumeMountsOf, type VolumeUse } from './users.ts'
 import { volumesNamed } from './volume.ts'
 
 /**
@@ -28,21 +30,34 @@ export interface OtherWriter extends VolumeUse {
   readonly isDuplicate: boolean
 }
 
-const isWritten = (mount: ClassifiedMount): boolean => writesData(mount) && mount.class !== 'bind'
+/** Returns the volume or the path that a mount names, which may lie in a kept folder. */
+const mountedSourceOf = ({ source, subpath = '' }: ClassifiedMount): string =>
+  isKeptFolder(source) ? cleanPath(`${source}/${subpath}`) : source
+
+/** The mounts through which a service writes to named volumes, and to its kept folders. */
+const writtenMountsOf = (catalog: CatalogReader, service: ServiceView): ClassifiedMount[] =>
+  volumeMountsOf(catalog, service).filter(
+    (it) => writesData(it) && (!it.isBind || it.class === 'kept'),
+  )
 
 /**
  * Describes how a service uses a mount. The result is equal for two mounts through which the same
  * command sees the same files at the same path.
  */
-function usageOf({ TaskTemplate }: ServiceSpec, { source, target }: ClassifiedMount): string[][] {
+function usageOf({ TaskTemplate }: ServiceSpec, mount: ClassifiedMount): string[][] {
+  const { target } = mount
   const { Command = [], Args = [], Mounts = [] } = TaskTemplate.ContainerSpec
   const subpath = Mounts.find(({ Target }) => Target === target)?.VolumeOptions?.Subpath ?? ''
-  return [[...Command, ...Args], [source, subpath], target.split('/').filter(Boolean)]
+  return [
+    [...Command, ...Args],
+    [mountedSourceOf(mount), subpath],
+    target.split('/').filter(Boolean),
+  ]
 }
 
 const usagesOf = (spec: ServiceSpec): string[] =>
   classifyMounts(spec)
-    .filter(isWritten)
+    .filter(writesData)
     .map((mount) => JSON.stringify(usageOf(spec, mount)))
 
 /**
@@ -88,12 +103,12 @@ function haveSameData(
 
 /** Lists the other services that write to the volumes to which a service writes. */
 export function otherWritersOf(catalog: CatalogReader, service: ServiceView): OtherWriter[] {
-  const own = Map.groupBy(namedMountsOf(service).filter(isWritten), ({ source }) => source)
+  const own = Map.groupBy(writtenMountsOf(catalog, service), ({ source }) => source)
   if (own.size === 0) return []
   return servicesOf(catalog).flatMap((other) =>
-    namedMountsOf(other).flatMap((mount) => {
+    writtenMountsOf(catalog, other).flatMap((mount) => {
       const mounts = other.id === service.id ? undefined : own.get(mount.source)
-      if (mounts === undefined || !isWritten(mount)) return []
+      if (mounts === undefined) return []
       if (!haveSameData(catalog, { service, mount }, other)) return []
       const usage = usageOf(other.body.Spec, mount)
       const isDuplicate =
@@ -141,13 +156,17 @@ export function findWriterConflict(
     wanted: (task: TaskView) => boolean,
   ): boolean =>
     tasksOf(user.id).some(
-      (task) => wanted(task) && classifyTaskMounts(task, user).some((it) => it.source === volume),
+      (task) =>
+        wanted(task) &&
+        withKeptFolders(catalog, user, classifyTaskMounts(task, user)).some(
+          (it) => it.source === volume,
+        ),
     )
   const hasUsed = (user: ServiceView, volume: string): boolean =>
     tasksOn(user, volume, (task) => isLive(task) || runningAtMs(task) !== null)
 
   // This spares most services the search.
-  const written = namedMountsOf(service).filter((it) => isWritten(it) && !it.isPerSlot)
+  const written = writtenMountsOf(catalog, service).filter((it) => !it.isPerSlot)
   const isPerSlot = namedMountsOf(service).some((it) => it.isPerSlot)
   if (!isPerSlot && written.every(({ source }) => hasUsed(service, source))) return null
 

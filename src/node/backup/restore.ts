@@ -20,7 +20,7 @@ export interface RestoreRequest {
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
   readonly idRange: string
   /**
-   * Whether the backup is of an included mount, whose top folder may have any name. See
+   * Whether the backup is of a kept folder or an included mount, whose top folder may have any name. See
    * `restoredEntryOf`.
    */
   readonly isOfMount?: boolean

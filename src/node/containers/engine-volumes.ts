@@ -1,4 +1,5 @@
 import type { NodeError } from '#model/node-errors.ts'
+import type { ForeignWriter } from '#model/volumes/foreign-writers.ts'
 
 /** A volume as the engine describes it. */
 export interface EngineVolume {
@@ -14,9 +15,8 @@ export interface NewVolumeSettings {
 }
 
 /** A running or paused container that mounts a volume. */
-export interface VolumeUser {
+export interface VolumeUser extends ForeignWriter {
   readonly id: string
-  readonly name: string
   /** The id of the container's task. Empty if the container is not a task. */
   readonly taskId: string
   /** It is a task of this node. */
@@ -42,7 +42,7 @@ export interface EngineVolumes {
    * error.
    */
   remove(name: string): Promise<void>
-  /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts in, at or above it. */
+  /** Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts, and the volumes with `o=bind`, at or in it. */
   usersOf(names: readonly string[]): Promise<readonly VolumeUser[]>
   /**
    * Finds files that a running task has in a volume, and that are not in `folder` as this daemon sees it.

@@ -1,8 +1,28 @@
-// Restores a volume with `o=bind`. Its folder belongs to the operator, so none of its files is removed.
-import { opendir } from 'node:fs/promises'
+// Prepares the operator's folder for a restore: a kept folder, or that of a volume with `o=bind`.
+import { mkdir, opendir, writeFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { dataRemedies } from '#model/remedies.ts'
+import type { VolumeView } from '#model/volumes/volume.ts'
 import { copyFault, diskUsage, emptyFolder, usableBytes } from '../copy/programs.ts'
+import { pathKindOf, requireOutsideEngine } from '../volumes/kept-folders.ts'
 import { copyContent } from '../volumes/set-aside.ts'
+
+/**
+ * Creates a kept folder or file that is missing, as on a new machine. No task starts on it before
+ * its marker is written.
+ *
+ * @throws MeshError `volume/copy-failed` if a restore must not replace what is there.
+ */
+export async function prepareKeptFolder(
+  dataRoot: string,
+  { name, body }: VolumeView,
+): Promise<void> {
+  if ((await pathKindOf(name)) === 'missing') {
+    await mkdir(body.IsFile ? dirname(name) : name, { recursive: true })
+    if (body.IsFile) await writeFile(name, '', { flag: 'wx' })
+  }
+  await requireOutsideEngine(dataRoot, name)
+}
 
 /**
  * Checks that a folder exists and is empty, apart from `lost+found`. A missing folder is not

@@ -5,6 +5,7 @@ import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { nodeById } from '#model/node.ts'
 import type { TransferRecord } from '#model/observed.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import {
   firstIdOf,
   type CopyOnNode,
@@ -24,6 +25,7 @@ import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
+import { createFolderDirectory } from '../volumes/kept-folders.ts'
 import {
   isRealFolder,
   readMarker,
@@ -32,7 +34,7 @@ import {
   type VolumePaths,
 } from '../volumes/volume-files.ts'
 import { identifyData, readFolder } from '../volumes/volume-folder.ts'
-import { requireEmptyFolder } from './bound-folder.ts'
+import { prepareKeptFolder, requireEmptyFolder } from './bound-folder.ts'
 import { prepareUndo, replaceData, requireInstallable, undoInstall } from './install.ts'
 import { findSourceCopy } from './source-copy.ts'
 import {
@@ -410,14 +412,21 @@ export class IncomingTransfer {
     const { engine, self } = this.#deps
     const { volume, paths } = part
     const device = await this.#deviceOf(part)
-    if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(self))
+    await this.#requireReplaceable(part, device)
     if (volume.home !== self) await this.#requireUnused(volume)
     const options = device === undefined ? {} : { type: 'none', o: 'bind', device }
-    await engine.create(volume.name, { labels, options })
+    if (isKeptFolder(volume.name)) await createFolderDirectory(this.#dataRoot, volume.name)
+    else await engine.create(volume.name, { labels, options })
     await this.#save(part, 'copying')
     if (isKept) return
     await removeTree(paths.incoming, this.#signal)
     await mkdir(paths.incoming)
+  }
+
+  /** Checks the folder that receives the data in place of `_data`. The files of a kept folder are set aside. */
+  async #requireReplaceable({ volume }: Part, device: string | undefined): Promise<void> {
+    if (isKeptFolder(volume.name)) await prepareKeptFolder(this.#dataRoot, volume)
+    else if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(this.#deps.self))
   }
 
   /**
@@ -426,6 +435,7 @@ export class IncomingTransfer {
    */
   async #deviceOf({ volume, source }: Part): Promise<string | undefined> {
     const { engine, self } = this.#deps
+    if (isKeptFolder(volume.name)) return volume.name
     const named = source.Kind !== 'node' ? volume.body.Transfer?.Device : undefined
     const existing = await engine.inspect(volume.name)
     if (existing === null) return named
@@ -445,7 +455,9 @@ export class IncomingTransfer {
       throw copyFault(`${node} is the home of another volume named ${name}`)
     }
     const users = await engine.usersOf([name])
-    const user = users.find(({ isWriter }) => isWriter) ?? (home === self ? users[0] : undefined)
+    // A reader would keep the `_data` that is renamed. A kept folder stays in its place.
+    const reader = home === self && !isKeptFolder(name) ? users[0] : undefined
+    const user = users.find(({ isWriter }) => isWriter) ?? reader
     if (user !== undefined) {
       throw copyFault(
         `container ${user.name} on ${node} uses volume ${name}`,
@@ -536,7 +548,7 @@ export class IncomingTransfer {
 
   /** Replaces the data of all volumes, or of none. After an abort or a crash, the sweep undoes it. */
   async #install(parts: readonly Part[]): Promise<void> {
-    const { self, signal, onChanged } = this.#deps
+    const { signal, onChanged } = this.#deps
 
     // Check every volume and prepare its undo, before any data changes.
     const steps = await this.#stepsOf(parts)
@@ -550,7 +562,7 @@ export class IncomingTransfer {
       await requireRealFolder(part)
       await this.#requireUnused(volume)
       const device = await this.#deviceOf(part)
-      if (device !== undefined) await requireEmptyFolder(device, this.#nameOf(self))
+      await this.#requireReplaceable(part, device)
 
       // The way back needs a copy of each volume of the task, also of one that was empty.
       const { marker, isOtherFolder } = (await readFolder(paths, device)).record

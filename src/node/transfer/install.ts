@@ -3,20 +3,15 @@ import { access, constants, lstat, mkdir, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { dataRemedies } from '#model/remedies.ts'
-import {
-  copyFault,
-  diskUsage,
-  emptyFolder,
-  removeTree,
-  syncFileSystem,
-  usableBytes,
-} from '../copy/programs.ts'
+import { copyFault, diskUsage, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { requireRsync } from '../copy/rsync.ts'
+import { pathKindOf } from '../volumes/kept-folders.ts'
 import {
   classifyFolder,
   copyAside,
   copyContent,
   isFixedFolder,
+  replaceContent,
   requireSpaceForCopy,
 } from '../volumes/set-aside.ts'
 import { readMarkerFile, writeMarkerFile, type VolumePaths } from '../volumes/volume-files.ts'
@@ -26,7 +21,7 @@ import { outgoingPath, unlessMissing, type UndoRecord } from './transfer-files.t
 /** The volume that receives `incoming`. */
 export interface InstallTarget {
   readonly paths: VolumePaths
-  /** The folder of a volume with `o=bind`. */
+  /** A kept folder, or the folder of a volume with `o=bind`. */
   readonly device: string | undefined
 }
 
@@ -79,7 +74,9 @@ export async function prepareUndo(
   const folder = path ?? paths.data
   // After a repair of its file system, all that is left of the data may be in `lost+found`.
   const isFilled =
-    !isBroken && ((await hasData(folder)) || (await hasData(join(folder, 'lost+found'))))
+    !isBroken &&
+    ((await hasData(folder)) ||
+      ((await pathKindOf(folder)) !== 'file' && (await hasData(join(folder, 'lost+found')))))
   if (path === undefined && !isBroken) await mkdir(paths.data, { recursive: true })
   await removeTree(outgoingPath(paths), signal)
   return {
@@ -103,8 +100,7 @@ export async function replaceData(
     return rename(paths.incoming, paths.data)
   }
   await copyAside(paths, { folder: fixed.path, path }, signal)
-  await emptyFolder(fixed.path, signal)
-  await copyContent(paths.incoming, fixed.path, signal)
+  await replaceContent(paths.incoming, fixed.path, signal)
 }
 
 /**
@@ -127,8 +123,9 @@ export async function undoInstall(
     } else {
       if ((await identifyFolder(fixed.path)) !== fixed.identity) return false
       // A file that cannot be deleted may be what has ended the installation. It is then still the former one.
-      await emptyFolder(fixed.path, signal).catch(() => {})
-      await copyContent(path, fixed.path, signal)
+      await replaceContent(path, fixed.path, signal).catch(() =>
+        copyContent(path, fixed.path, signal),
+      )
       await removeTree(paths.incoming, signal)
       await rename(path, paths.incoming)
     }

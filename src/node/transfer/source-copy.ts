@@ -1,6 +1,7 @@
 // The folder of this node that a restore reads: one that was set aside, or data that is not the live copy.
 import { join } from 'node:path'
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import type { CopyOnNode } from '#model/volumes/transfer.ts'
 import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { isPlainVolume } from '../containers/engine-volumes.ts'
@@ -20,7 +21,7 @@ export async function findSourceCopy(
   { Name, Folder }: CopyOnNode,
 ): Promise<string> {
   if (Folder === dataFolder) {
-    const found = await engine.inspect(Name)
+    const found = isKeptFolder(Name) ? null : await engine.inspect(Name)
     if (found !== null && !isPlainVolume(found)) {
       throw copyFault(`volume ${Name} has a driver or mount options, and cannot be copied`)
     }
@@ -34,7 +35,8 @@ export async function findSourceCopy(
   } else if (setAsideAtMs(Folder) === null) {
     throw copyFault(`${Folder} is not the name of a copy`)
   }
-  const path = join(volumePaths(await engine.dataRoot(), Name).directory, Folder)
+  const { directory } = volumePaths(await engine.dataRoot(), Name)
+  const path = Folder === dataFolder && isKeptFolder(Name) ? Name : join(directory, Folder)
   if (await (Folder === dataFolder ? hasEntries(path) : isRealFolder(path))) return path
   const remedy = namedRemedy('listCopies', Name)
   throw copyFault(`the copy ${Folder} of volume ${Name} is no longer there`, remedy)

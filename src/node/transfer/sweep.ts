@@ -2,6 +2,7 @@
 import { readdir, rename, rm, stat } from 'node:fs/promises'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { firstIdOf } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
@@ -21,6 +22,18 @@ import {
 } from './transfer-files.ts'
 
 const oldCopyKeptMs = 7 * 86_400_000
+
+/** Lists the kept folders in whose directories a transfer may have left something. Most have had none. */
+export function transferredFolders({ view, self }: TransferContext): string[] {
+  const { catalog, observed } = view()
+  const ofCatalog = volumesOf(catalog).flatMap(({ name, body }) =>
+    (body.Transfer ?? body.LastTransfer) ? name : [],
+  )
+  const ofRecords = [...(observed.volumes.get(self) ?? [])].flatMap(([name, record]) =>
+    (record.folders ?? record.isUnconfirmed) ? name : [],
+  )
+  return [...ofCatalog, ...ofRecords].filter(isKeptFolder)
+}
 
 /**
  * Sweeps one volume, to which no transfer may be writing.
@@ -173,6 +186,7 @@ async function removeIfEmpty(
   name: string,
   paths: VolumePaths,
 ): Promise<void> {
+  if (isKeptFolder(name)) return
   if ((await readdir(paths.directory)).length > 1 || (await hasEntries(paths.data))) return
   if (volumesNamed(view().catalog, name).some(({ home }) => home === self)) return
   // The operator's mount point or link is there for the next move.

@@ -12,7 +12,7 @@ import { volumesOf, type VolumeView } from '#model/volumes/volume.ts'
 import { SerialLoop } from '#platform/runtime/serial-loop.ts'
 import { volumePaths } from '../volumes/volume-files.ts'
 import { IncomingTransfer, type IncomingTransferDeps } from './incoming-transfer.ts'
-import { sweepVolume } from './sweep.ts'
+import { sweepVolume, transferredFolders } from './sweep.ts'
 import type { TransferContext } from './transfer-context.ts'
 
 export interface TransferReceiverDeps
@@ -220,6 +220,7 @@ export class TransferReceiver implements AsyncDisposable {
     if (dataRoot === null) this.#listingDueMs = 0
     else if (clock.monotonicMs() >= this.#listingDueMs) {
       this.#listingDueMs = clock.monotonicMs() + sweepPeriodMs
+      for (const name of transferredFolders(this.#deps)) this.#unswept.add(name)
       const entries = await readdir(`${dataRoot}/volumes`, { withFileTypes: true }).catch(() => [])
       for (const entry of entries) {
         if ((entry.isDirectory() || entry.isSymbolicLink()) && !anonymousName.test(entry.name)) {

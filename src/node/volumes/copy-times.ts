@@ -5,6 +5,7 @@ import QuickLRU from 'quick-lru'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { dataFolder, maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
 import { listing, runCopyProgram } from '../copy/programs.ts'
 import type { VolumePaths } from './volume-files.ts'
@@ -36,7 +37,9 @@ export function markForDating(
   record: VolumeRecord,
 ): VolumeRecord {
   const isLive = named.some((it) => it.home === node && findDataFault(it, record) === null)
-  return record.hasData && named.length > 0 && !isLive ? { ...record, writtenAtMs: {} } : record
+  // A folder that only has the same path may hold anything, and is not walked.
+  const isCopy = named.some(({ name }) => !isKeptFolder(name) || record.marker !== undefined)
+  return record.hasData && isCopy && !isLive ? { ...record, writtenAtMs: {} } : record
 }
 
 /**

@@ -5,14 +5,18 @@ import QuickLRU from 'quick-lru'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Mount } from '#model/container-spec.ts'
 import type { MarkerProof, VolumeMarker, VolumeRecord } from '#model/observed.ts'
+import type { ForeignWriter } from '#model/volumes/foreign-writers.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { storageOfDriver } from '#model/volumes/mounts.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { EngineVolumes } from '../containers/engine-volumes.ts'
 import { listSetAside } from './copy-times.ts'
+import { createFolderDirectory, listKeptFolders, pathKindOf } from './kept-folders.ts'
 import { isOnSharedFileSystem, readMountTable } from './mount-table.ts'
 import { setAside } from './set-aside.ts'
 import {
+  isRealFolder,
   readMarkerFile,
   volumePaths,
   writeMarker,
@@ -23,6 +27,8 @@ import { hasData, identifyData, readFolder } from './volume-folder.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
 export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
+  /** Lists the kept folders of which this node has a marker or a copy. */
+  listFolders(): Promise<readonly string[]>
   /** Creates the volume of a mount, with its labels and options. An existing one is left as it is. */
   create(mount: Mount): Promise<void>
   /**
@@ -31,6 +37,12 @@ export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
    * @param device - A folder that is checked for data if the volume does not exist.
    */
   look(name: string, device?: string): Promise<VolumeRecord>
+  /**
+   * Lists the running containers that are no tasks of this node, and write to a volume or to a part of a folder.
+   *
+   * @param device - The folder of a volume with `o=bind`.
+   */
+  foreignWritersOf(source: string, device?: string): Promise<readonly ForeignWriter[]>
   /** Writes the marker, with a new secret. */
   mark(name: string, marker: VolumeMarker): Promise<void>
   /** Notes in the marker of a valid copy which folder has the data, and that its transfer has succeeded. */
@@ -64,6 +76,10 @@ export class DiskVolumes implements LocalVolumes {
     return this.#engine.list()
   }
 
+  async listFolders(): Promise<readonly string[]> {
+    return listKeptFolders(await this.#engine.dataRoot())
+  }
+
   create({ Source = '', VolumeOptions: { Labels, DriverConfig } = {} }: Mount): Promise<void> {
     return this.#engine.create(Source, { labels: Labels, options: DriverConfig?.Options })
   }
@@ -73,6 +89,7 @@ export class DiskVolumes implements LocalVolumes {
   }
 
   async look(name: string, expectedDevice?: string): Promise<VolumeRecord> {
+    if (isKeptFolder(name)) return this.#lookAtFolder(name, expectedDevice !== undefined)
     const volume = await this.#engine.inspect(name)
     const exists = volume !== null
     const shared = { exists, hasData: exists, isShared: true } as const
@@ -91,6 +108,25 @@ export class DiskVolumes implements LocalVolumes {
     return { ...record, ...this.#prove(file), ...options, ...(await listSetAside(paths)) }
   }
 
+  /** @param isKnown - The catalog has the folder. Otherwise only its marker or a copy is reported. */
+  async #lookAtFolder(device: string, isKnown: boolean): Promise<VolumeRecord> {
+    const root = await this.#engine.dataRoot()
+    const paths = volumePaths(root, device)
+    const hasDirectory = await isRealFolder(paths.directory)
+    const absent = { exists: false, hasData: false }
+    if (!isKnown && !hasDirectory) return absent
+    if (await isShared(device, root)) return { exists: true, hasData: true, isShared: true }
+
+    const pathKind = await pathKindOf(device)
+    const place = { device, ...(pathKind && { pathKind }) }
+    if (!(await isWritable(root))) {
+      return { exists: true, hasData: await hasData(device), isOpaque: true, ...place }
+    }
+    if (pathKind === 'missing' && !hasDirectory) return absent
+    const { record, file } = await readFolder(paths, device)
+    return { ...record, ...this.#prove(file), ...place, ...(await listSetAside(paths)) }
+  }
+
   #prove(file: MarkerFile | null): Pick<VolumeRecord, 'proof'> {
     if (!file) return {}
     const { marker, secret } = file
@@ -100,8 +136,18 @@ export class DiskVolumes implements LocalVolumes {
     return { proof }
   }
 
+  async foreignWritersOf(source: string, device?: string): Promise<readonly ForeignWriter[]> {
+    const { data } = volumePaths(await this.#engine.dataRoot(), source)
+    const folder = isKeptFolder(source) ? source : (device ?? data)
+    const resolved = await realpath(folder).catch(() => folder)
+    const users = await this.#engine.usersOf([source, folder, resolved])
+    return users.filter(({ isWriter, isOwnTask }) => isWriter && !isOwnTask)
+  }
+
   async mark(name: string, marker: VolumeMarker): Promise<void> {
-    await writeMarker(volumePaths(await this.#engine.dataRoot(), name), marker)
+    const root = await this.#engine.dataRoot()
+    if (isKeptFolder(name)) await createFolderDirectory(root, name)
+    await writeMarker(volumePaths(root, name), marker)
   }
 
   async confirm(name: string, { device }: VolumeRecord): Promise<void> {

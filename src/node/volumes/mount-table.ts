@@ -22,10 +22,14 @@ export const readMountTable = (): Promise<string> =>
 export const isMountPoint = (mountInfo: string, path: string): boolean =>
   parseMountInfo(mountInfo).some(({ point }) => point === path)
 
+/** The table that was parsed last. It rarely changes, and has a line for each container. */
+let parsed = { text: '', mounts: parseMountInfo('') }
+
 /** Whether an absolute path lies on a file system that other machines can mount too. */
 export function isOnSharedFileSystem(mountInfo: string, path: string): boolean {
   let best = { length: -1, type: '' }
-  for (const mount of parseMountInfo(mountInfo)) {
+  if (parsed.text !== mountInfo) parsed = { text: mountInfo, mounts: parseMountInfo(mountInfo) }
+  for (const mount of parsed.mounts) {
     const point = mount.point.replace(/\/$/, '')
     // Of two mounts on one point, the later hides the earlier.
     if (`${path}/`.startsWith(`${point}/`) && point.length >= best.length) {

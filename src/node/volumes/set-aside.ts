@@ -13,6 +13,7 @@ import {
   usableBytes,
 } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
+import { copyKeptFile, fileInCopy, pathKindOf } from './kept-folders.ts'
 import { isMountPoint, readMountTable } from './mount-table.ts'
 import { readMarker, replaceFile, type VolumePaths } from './volume-files.ts'
 import { hasData } from './volume-folder.ts'
@@ -49,10 +50,10 @@ export async function requireSpaceForCopy(
   signal: AbortSignal,
 ): Promise<number> {
   if (!(await hasData(folder))) return 0
-  const bytes = await diskUsage(`${folder}/`, signal)
+  const bytes = await diskUsage(await realpath(folder), signal)
   if (bytes <= (await usableBytes(paths.directory))) return bytes
   throw copyFault(
-    `${folder} is a mount point or a link, and the disk of ${paths.directory} has no room to keep its ${humanBytes(bytes)}`,
+    `${folder} cannot be renamed, and the disk of ${paths.directory} has no room to keep its ${humanBytes(bytes)}`,
     dataRemedies.freeSpaceOrMoveFiles,
   )
 }
@@ -67,6 +68,20 @@ export async function copyContent(from: string, to: string, signal: AbortSignal)
   await syncFileSystem(`${to}/`, signal)
 }
 
+/** Replaces the content of a fixed folder, or of a kept file, by that of a copy, and flushes it. */
+export async function replaceContent(
+  copy: string,
+  path: string,
+  signal: AbortSignal,
+): Promise<void> {
+  if ((await pathKindOf(path)) === 'file') {
+    await copyKeptFile(fileInCopy(copy, path), path)
+    return syncFileSystem(path, signal)
+  }
+  await emptyFolder(path, signal)
+  await copyContent(copy, path, signal)
+}
+
 /** Copies a fixed folder to `path`, which exists only once the copy is complete. */
 export async function copyAside(
   paths: VolumePaths,
@@ -77,7 +92,10 @@ export async function copyAside(
   await removeTree(partial, signal)
   await requireSpaceForCopy(paths, folder, signal)
   await mkdir(partial)
-  await copyContent(folder, partial, signal)
+  if ((await pathKindOf(folder)) === 'file') {
+    await copyKeptFile(await realpath(folder), fileInCopy(partial, folder))
+    await syncFileSystem(partial, signal)
+  } else await copyContent(folder, partial, signal)
   await rename(partial, path)
   await syncFileSystem(path, signal)
 }

@@ -1,9 +1,11 @@
 // The files of a local volume below the engine's data root: its data, and what meshd keeps beside it.
+import { hash } from 'node:crypto'
 import { lstat, open, readFile, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import type { VolumeMarker } from '#model/observed.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { generateMarkerSecret, markerKeyPattern } from '#wire/marker-proof.ts'
 
 /**
@@ -20,13 +22,19 @@ export interface VolumePaths {
   readonly marker: string
 }
 
+/** Returns the folder that has a directory for each kept folder, as `volumes` has for each volume. */
+export const folderDirectories = (dataRoot: string): string => join(dataRoot, 'meshd-folders')
+
 /**
- * Returns the paths of the local volume `name`.
+ * Returns the paths of the local volume `name`. A kept folder has no `data`, as a volume with `o=bind`
+ * has none.
  *
  * @param dataRoot - See `EngineVolumes.dataRoot`.
  */
 export function volumePaths(dataRoot: string, name: string): VolumePaths {
-  const directory = join(dataRoot, 'volumes', name)
+  const directory = isKeptFolder(name)
+    ? join(folderDirectories(dataRoot), hash('sha256', name))
+    : join(dataRoot, 'volumes', name)
   const data = join(directory, '_data')
   const incoming = join(directory, 'incoming')
   return { directory, data, incoming, marker: join(directory, 'meshd.json') }

@@ -31,14 +31,16 @@ export async function identifyFolder(path: string, known?: string): Promise<stri
 
 /**
  * Whether a folder has any entry besides `lost+found`. A path that cannot be listed, such as a
- * block device, counts as having data.
+ * block device, counts as having data, unless it is an empty file.
  */
 export async function hasData(path: string): Promise<boolean> {
   try {
     for await (const { name } of await opendir(path)) if (name !== 'lost+found') return true
     return false
   } catch (error) {
-    return (error as NodeJS.ErrnoException).code !== 'ENOENT'
+    const { code } = error as NodeJS.ErrnoException
+    const stats = code === 'ENOTDIR' ? await stat(path).catch(() => null) : null
+    return stats?.isFile() === true ? stats.size > 0 : code !== 'ENOENT'
   }
 }
 

@@ -2,17 +2,22 @@ import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Json } from '#mesh/base/json.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
-import { describeFault, MeshError } from '#mesh/base/mesh-error.ts'
+import { describeFault, MeshError, withRemedy } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { Mount } from '#model/container-spec.ts'
+import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
+import { serviceById } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
-import { maxVolumeNameLength } from '#model/volumes/mounts.ts'
+import { explainForeignWriter, isNewToVolume } from '#model/volumes/foreign-writers.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
+import { maxVolumeNameLength, writtenSourcesOf } from '#model/volumes/mounts.ts'
 import {
   findDataFault,
   isHeld,
+  isOnSharedStorage,
   volumesNamed,
   volumesOf,
   volumesOfTask,
@@ -43,6 +48,11 @@ const scanPeriodMs = 30_000
  * was lost.
  */
 const emptyScanPeriodMs = 300_000
+/**
+ * Most kept folders that a scan inspects. They take turns, so that the cost of a quiet node does not
+ * grow with its sites. A task has its folders inspected before it starts.
+ */
+const maxFoldersPerScan = 5
 const retryMs = 2_000
 /** After a task has found a volume empty, it is inspected this many times more to see its first data. */
 const maxFirstLooks = 15
@@ -75,6 +85,8 @@ export class VolumeKeeper implements TaskVolumes {
   #known: readonly StoredObject[] | null = null
   #unwatch = (): void => {}
   #isRetryDue = false
+  /** The kept folders whose turn comes in the next scans. Null until the first scan has seen them all. */
+  #foldersDue: string[] | null = null
   /** Aborted when the next scan must not wait. */
   #scanPause = new AbortController()
 
@@ -102,7 +114,9 @@ export class VolumeKeeper implements TaskVolumes {
     this.#known = after
     const changed = new Set(before).symmetricDifference(new Set(after))
     for (const { name } of [...changed].map(volumeView)) {
-      if (this.#concernsNode(name) || this.#published.has(name)) this.refresh(name)
+      // The engine has no event for a folder, and any node may have one.
+      const mayExist = this.#published.has(name) || isKeptFolder(name)
+      if (mayExist || this.#concernsNode(name)) this.refresh(name)
     }
   }
 
@@ -124,12 +138,40 @@ export class VolumeKeeper implements TaskVolumes {
       if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
       const fault = findDataFault(volume, result.record)
       if (fault !== null) return { kind: 'wait', reason: formatNodeError(fault) }
+      const reason = await this.#explainOtherWriter(task, mounts, volume, result.record)
+      if (reason !== null) return { kind: 'wait', reason }
       if (!result.record.hasData) this.#looksLeft.set(volume.name, maxFirstLooks)
       isEmpty ||= !result.record.hasData
     }
     void this.#inspectAgain()
     const check = this.check(task)
     return check.kind === 'ready' ? { kind: 'ready', isEmpty } : check
+  }
+
+  /** Returns why the first task of a service must not write to a volume yet, or null. */
+  async #explainOtherWriter(
+    { serviceId }: TaskView,
+    mounts: readonly Mount[],
+    volume: VolumeView,
+    { device }: VolumeRecord,
+  ): Promise<string | null> {
+    if (!isNewToVolume(volume, serviceId)) return null
+    const { volumes, catalog } = this.#deps
+    const labels = serviceById(catalog(), serviceId)?.labels ?? {}
+    const sources = writtenSourcesOf(mounts).filter((it) => containsPath(volume.name, it))
+    try {
+      for (const source of sources.map(cleanPath)) {
+        const cause = explainForeignWriter(
+          await volumes.foreignWritersOf(source, device),
+          source,
+          labels,
+        )
+        if (cause !== null) return withRemedy(cause.reason, cause.hint)
+      }
+      return null
+    } catch (error) {
+      return `cannot list the containers of volume ${volume.name}: ${describeFault(error)}`
+    }
   }
 
   /** Inspects a volume again, because its data or its marker has changed. */
@@ -159,10 +201,12 @@ export class VolumeKeeper implements TaskVolumes {
       if (this.#scanPause.signal.aborted) scannedAtMs = -Infinity
       this.#scanPause = new AbortController()
       try {
-        if (this.#published.size > 0 || clock.monotonicMs() - scannedAtMs >= emptyScanPeriodMs) {
+        const hasVolumes = [...this.#published.keys()].some((name) => !isKeptFolder(name))
+        if (hasVolumes || clock.monotonicMs() - scannedAtMs >= emptyScanPeriodMs) {
           await this.#scan()
           scannedAtMs = clock.monotonicMs()
         }
+        await this.#scanFolders()
       } catch (error) {
         log.debug({ reason: describeFault(error) }, 'cannot list volumes')
         pauseMs = retryMs
@@ -172,7 +216,7 @@ export class VolumeKeeper implements TaskVolumes {
   }
 
   async #scan(): Promise<void> {
-    const { volumes, catalog, clock } = this.#deps
+    const { volumes, catalog } = this.#deps
     const listed = (await volumes.list()).filter(({ length }) => length <= maxVolumeNameLength)
     const known = new Set(volumesOf(catalog()).map(({ name }) => name))
     const names = new Set([
@@ -181,6 +225,25 @@ export class VolumeKeeper implements TaskVolumes {
       ...listed.filter((name) => !known.has(name)).slice(0, maxUnknownVolumes),
       ...this.#published.keys(),
     ])
+    await this.#inspectEach([...names].filter((name) => !isKeptFolder(name)))
+  }
+
+  async #scanFolders(): Promise<void> {
+    const { volumes, catalog } = this.#deps
+    if (this.#foldersDue === null) {
+      await this.#inspectEach(await volumes.listFolders())
+      this.#foldersDue = []
+      return
+    }
+    if (this.#foldersDue.length === 0) {
+      const known = volumesOf(catalog()).map(({ name }) => name)
+      this.#foldersDue = [...new Set([...known, ...this.#published.keys()])].filter(isKeptFolder)
+    }
+    await this.#inspectEach(this.#foldersDue.splice(0, maxFoldersPerScan))
+  }
+
+  async #inspectEach(names: readonly string[]): Promise<void> {
+    const { clock } = this.#deps
     for (const name of names) {
       if (this.#running.has(name) || this.#closed.signal.aborted) continue
       await withTimeout(clock, maxInspectionWaitMs, this.#enqueue(name), () => null)
@@ -228,9 +291,13 @@ export class VolumeKeeper implements TaskVolumes {
     const surveyed = named.filter(({ home }) => home === null)
     const own = this.#known === null ? undefined : named.find(({ home }) => home === node)
     try {
-      let record = await volumes.look(name, surveyed[0]?.body.Device)
+      let record = await volumes.look(name, (isKeptFolder(name) ? named : surveyed)[0]?.body.Device)
       if (own !== undefined && own.body.Transfer === undefined) {
-        if (own.body.Setup !== undefined) record = await this.#setUp(own, record, mount)
+        // A folder outlives the engine's data root, and with it its marker.
+        const hasLostMarker = isKeptFolder(name) && record.hasData && record.marker === undefined
+        const needsSetup =
+          own.body.Setup !== undefined || (hasLostMarker && !isOnSharedStorage(own.body))
+        if (needsSetup) record = await this.#setUp(own, record, mount)
         record = await this.#confirm(own, record)
         // No event tells that a disk has been mounted.
         if (record.isOtherFolder === true) this.#looksLeft.set(name, 1)
@@ -254,7 +321,9 @@ export class VolumeKeeper implements TaskVolumes {
   async #setUp(volume: VolumeView, found: VolumeRecord, mount?: Mount): Promise<VolumeRecord> {
     const { volumes, log, clock } = this.#deps
     const { id, name, epoch, body } = volume
+    const isFolder = isKeptFolder(name)
     if (found.isOpaque === true && body.Setup === 'empty') {
+      if (isFolder) return { ...found, exists: false }
       // Without a marker, only the absence of the volume shows the leader that it starts empty.
       if (!found.exists) return found
       const hint = `docker volume rm ${name} on this node`
@@ -269,11 +338,12 @@ export class VolumeKeeper implements TaskVolumes {
 
     const { marker, isUnconfirmed = false } = record
     const isMarked = marker?.id === id && marker.epoch === epoch && !isUnconfirmed
-    if (!record.exists || record.isShared === true || isMarked) return record
+    // A folder that is missing gets its marker too, so that the engine creates it or rejects the task.
+    if (!(record.exists || isFolder) || record.isShared === true || isMarked) return record
     if (record.isOpaque === true) return record
 
     // The directory of `o=bind` belongs to the operator, so it is never renamed.
-    if (body.Setup === 'empty' && record.device === undefined) {
+    if (body.Setup === 'empty' && record.device === undefined && !isFolder) {
       const directory = `replaced-${clock.nowMs()}`
       // Without data, this only replaces a link whose disk is gone.
       if (record.hasData || record.isOtherFolder) {

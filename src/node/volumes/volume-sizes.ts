@@ -4,6 +4,7 @@ import type { Json } from '#mesh/base/json.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
+import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { diskUsage } from '../copy/programs.ts'
 import { measureDisk } from '../disk/data-disk.ts'
 import { CopyTimes } from './copy-times.ts'
@@ -50,6 +51,8 @@ const restFactor = 200
  * volume.
  */
 const startupMs = 250
+/** Pause after the measurement of a kept folder, for each such folder. 500 cost one walk a minute. */
+const pausePerFolderMs = 120
 const maxRestMs = 6 * 3_600_000
 /**
  * An idle volume is not measured while its file system's usage changes by less than `bytes`, for at
@@ -67,6 +70,8 @@ export class VolumeSizes {
   readonly #closed = new AbortController()
   /** When the next measurement begins. It is in the past before `start` and during a measurement. */
   #nextAtMs = -Infinity
+  /** No kept folder is measured before this time. */
+  #foldersAtMs = -Infinity
   #cancelNext = (): void => {}
 
   constructor(deps: VolumeSizesDeps) {
@@ -86,7 +91,8 @@ export class VolumeSizes {
   /** Publishes the record `volume/NAME` with the last known size. A changed one is measured soon. */
   publish(key: RecordKey, value: Json | null): string | null {
     const record = value as VolumeRecord | null
-    if (record?.exists !== true || record.isShared === true || record.isOpaque === true) {
+    const isOthersFolder = isOfFolder(key) && record?.marker === undefined && !record?.folders
+    if (record?.exists !== true || record.isShared || record.isOpaque || isOthersFolder) {
       this.#volumes.delete(key)
       return this.#deps.publish(key, value)
     }
@@ -99,7 +105,7 @@ export class VolumeSizes {
     const fresh = { record, sizeBytes: null, dueMs: -Infinity, intervalMs: minIntervalMs }
     const volume = isSame ? Object.assign(known, { record }) : fresh
     this.#volumes.set(key, volume)
-    this.#schedule(volume.dueMs)
+    this.#schedule(this.#dueMsOf([key, volume]))
     return this.#send(key, volume)
   }
 
@@ -112,7 +118,12 @@ export class VolumeSizes {
     return this.#deps.publish(key, value as unknown as Json)
   }
 
-  #schedule(dueMs = this.#first()?.[1].dueMs ?? Infinity): void {
+  #dueMsOf(entry: [RecordKey, Measured] | undefined): number {
+    if (entry === undefined) return Infinity
+    return Math.max(entry[1].dueMs, isOfFolder(entry[0]) ? this.#foldersAtMs : -Infinity)
+  }
+
+  #schedule(dueMs = this.#dueMsOf(this.#first())): void {
     const { clock } = this.#deps
     const atMs = Math.max(dueMs, clock.monotonicMs() + minPauseMs)
     if (atMs >= this.#nextAtMs || this.#closed.signal.aborted) return
@@ -125,14 +136,23 @@ export class VolumeSizes {
   #first(): [RecordKey, Measured] | undefined {
     let first: [RecordKey, Measured] | undefined
     for (const entry of this.#volumes) {
-      if (entry[1].dueMs < (first?.[1].dueMs ?? Infinity)) first = entry
+      // Of the folders that wait for the same pause, the one that was due first has its turn.
+      const leadMs = this.#dueMsOf(first) - this.#dueMsOf(entry)
+      if (leadMs ? leadMs > 0 : entry[1].dueMs < (first?.[1].dueMs ?? Infinity)) first = entry
     }
     return first
   }
 
   async #measureNext(): Promise<void> {
     const next = this.#first()
-    if (next && next[1].dueMs <= this.#deps.clock.monotonicMs()) await this.#measure(...next)
+    const nowMs = this.#deps.clock.monotonicMs()
+    if (next && this.#dueMsOf(next) <= nowMs) {
+      if (isOfFolder(next[0])) {
+        this.#foldersAtMs =
+          nowMs + [...this.#volumes.keys()].filter(isOfFolder).length * pausePerFolderMs
+      }
+      await this.#measure(...next)
+    }
     this.#nextAtMs = Infinity
     this.#schedule()
   }
@@ -178,7 +198,10 @@ export class VolumeSizes {
     volume.intervalMs = hasChanged
       ? minIntervalMs
       : Math.min(2 * volume.intervalMs, maxIdleIntervalMs)
-    const restMs = Math.min((endedMs - startedMs - startupMs) * restFactor, maxRestMs)
+    const isLibrary = isOfFolder(key) && (sizeBytes ?? 0) > maxUnaskedBytes
+    const restMs = isLibrary
+      ? maxRestMs
+      : Math.min((endedMs - startedMs - startupMs) * restFactor, maxRestMs)
     volume.dueMs = endedMs + Math.max(volume.intervalMs, restMs)
 
     if (!hasChanged || signal.aborted || this.#volumes.get(key) !== volume) return
@@ -186,6 +209,8 @@ export class VolumeSizes {
     this.#deps.onChange(name)
   }
 }
+
+const isOfFolder = (key: RecordKey): boolean => isKeptFolder(key.slice(keyPrefix.length))
 
 const contentOf = (record: VolumeRecord) => [record.hasData, record.folders, record.writtenAtMs]
 

@@ -186,6 +186,8 @@ export class EngineSession implements ContainerEngine {
     const { disk } = this.#fake
     return {
       list: () => this.#call(() => disk.list()),
+      listFolders: () => this.#call(() => disk.listFolders()),
+      foreignWritersOf: (source) => this.#call(() => disk.foreignWritersOf(source)),
       look: (name) => this.#call(() => disk.look(name)),
       create: (mount) => this.#call(() => disk.create(mount)),
       mark: (name, marker) => this.#call(() => disk.mark(name, marker)),

@@ -238,6 +238,7 @@ export class HostileRecords {
         surveys: [id],
         isShared: true,
         isOpaque: true,
+        pathKind: 'file',
         isOtherFolder: true,
         isUnconfirmed: true,
       }

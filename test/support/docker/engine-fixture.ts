@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { minorOf } from '#node/containers/docker/min-api-version.ts'
+import { folderDirectories } from '#node/volumes/volume-files.ts'
 import { DaemonCluster, sleep, waitUntilUp, type Daemon, type DaemonOptions } from '../daemon.ts'
 import { getOver, type TestResponse } from '../http.ts'
 import { NamespaceSockets } from '../namespace-sockets.ts'
@@ -305,6 +306,10 @@ export class EngineFixture implements AsyncDisposable {
       if (disk) rmSync(join(engine.volumeDir(name), '_data'), { recursive: true, force: true })
       await engine.docker('volume', 'rm', name)
     }
+    rmSync(folderDirectories(join(engine.volumeDir('any'), '../..')), {
+      recursive: true,
+      force: true,
+    })
     await engine.docker('network', 'prune', '-f')
   }
 

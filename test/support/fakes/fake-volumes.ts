@@ -1,5 +1,7 @@
 import type { Mount } from '#model/container-spec.ts'
 import type { MarkerProof, VolumeMarker, VolumeRecord } from '#model/observed.ts'
+import type { ForeignWriter } from '#model/volumes/foreign-writers.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
 import type { VolumeUser } from '#node/containers/engine-volumes.ts'
 import type { LocalVolumes } from '#node/volumes/local-volumes.ts'
@@ -19,6 +21,8 @@ export class FakeVolumes implements LocalVolumes {
   readonly volumes = new Map<string, FakeVolume>()
   /** The data that was set aside, in order. */
   readonly replaced: string[] = []
+  /** By volume or path: the containers of others that write to it. */
+  readonly foreignWriters = new Map<string, ForeignWriter[]>()
   readonly isInUse: (name: string) => boolean
   /** The markers whose data has been seen. */
   readonly #confirmed = new WeakSet<VolumeMarker>()
@@ -80,8 +84,16 @@ export class FakeVolumes implements LocalVolumes {
     return Promise.resolve([...this.volumes.keys()])
   }
 
+  listFolders(): Promise<readonly string[]> {
+    return Promise.resolve([...this.volumes.keys()].filter(isKeptFolder))
+  }
+
   look(name: string): Promise<VolumeRecord> {
     return Promise.resolve(this.recordOf(name))
+  }
+
+  foreignWritersOf(source: string): Promise<readonly ForeignWriter[]> {
+    return Promise.resolve(this.foreignWriters.get(source) ?? [])
   }
 
   confirm(name: string): Promise<void> {
@@ -96,7 +108,7 @@ export class FakeVolumes implements LocalVolumes {
   }
 
   mark(name: string, marker: VolumeMarker): Promise<void> {
-    const volume = this.volumes.get(name)
+    const volume = isKeptFolder(name) ? this.ensure(name) : this.volumes.get(name)
     if (volume === undefined) return Promise.reject(new Error(`ENOENT: ${name}`))
     volume.marker = marker
     delete volume.isUnconfirmed

@@ -10,7 +10,7 @@ import {
 import { cleanupErrorOf } from '#model/backup/repository.ts'
 import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/backup/repository.ts'
 import { explainShrinkage } from '#model/backup/size-check.ts'
-import type { BackupReport } from '#model/responses/backups.ts'
+import type { BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { readBackupProblem, readRunError } from '#model/backup/backup-problem.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
@@ -133,8 +133,51 @@ const backupRows = (report: BackupReport, nowMs: number): ListingRow[] =>
     },
   }))
 
-/** Takes backups or makes trial restores, and fails unless all of them succeed. */
+/**
+ * Takes backups or makes trial restores, and names the data that they leave out. It fails unless all
+ * of them succeed, and a label has excluded the rest.
+ */
 export async function requestAndWait(
+  action: BackupAction,
+  session: Session,
+  name: string | undefined,
+  flags: RunFlags,
+): Promise<void> {
+  const { client, io } = session
+  const reports = await client.call('GET /mesh/backups', { query: { name, target: flags.target } })
+  const gaps = await client.call('GET /mesh/backups/gaps', { query: { name, excluded: true } })
+  const covered = reports.filter(({ Status }) => Status !== 'off' && Status !== 'removed')
+  const canVerify = action === 'verify' && covered.some(({ Backups }) => Backups.length > 0)
+  const unverified = canVerify ? covered.filter(({ Backups }) => Backups.length === 0) : []
+  // Another service that writes to an excluded mount may still have it backed up.
+  const leftOut = gaps.filter(
+    ({ Mount, IsExcluded }) => !IsExcluded || !covered.some((it) => subjectOf(it) === Mount),
+  )
+  const lacking = [...leftOut.filter((it) => !it.IsExcluded), ...unverified.map(gapOfUnverified)]
+
+  // The API refuses a request that selects nothing, which would hide what is lacking.
+  const hasOnlyGaps = covered.length === 0 && lacking.length > 0 && (await hasTarget(session))
+  for (const { Service, Mount, Reason } of leftOut.filter((it) => it.IsExcluded)) {
+    io.out(`left out ${Mount} of ${Service}: ${Reason}\n`)
+  }
+  await forEachItem([...(hasOnlyGaps ? [] : [null]), ...lacking], session, async (gap) => {
+    if (gap === null) return runAll(action, session, name, flags)
+    const what = `no backup holds ${gap.Mount}${gap.Service && ` of ${gap.Service}`}`
+    throw new CommandError(exitCodes.error, { what, why: gap.Reason, hint: gap.Remedy })
+  })
+}
+
+const hasTarget = async ({ client }: Session): Promise<boolean> =>
+  (await client.call('GET /mesh/backup-targets')).length > 0
+
+const gapOfUnverified = (report: BackupReport): SkippedMount => ({
+  Service: report.Services.join(', '),
+  Mount: subjectOf(report),
+  Reason: `target ${report.Target} has none of it yet`,
+  Remedy: 'take one with `meshctl backup run`',
+})
+
+async function runAll(
   action: BackupAction,
   session: Session,
   name: string | undefined,

@@ -68,7 +68,7 @@ export const describeGaps = (gaps: readonly SkippedMount[]): string[] =>
     gaps.map(({ Service, Mount, Reason }) => [Service, Mount, Reason]),
   ).map(
     (table) =>
-      `${table}\nThe label mesh.backup.include adds a bind mount or a per-node volume. mesh.volume.cache\nexcludes one mount, and mesh.backup=none a service. meshctl doctor has the step for each.`,
+      `${table}\nThe label mesh.backup.include adds a mount that has no home. mesh.backup.exclude\nexcludes one mount, and mesh.backup=none a service. meshctl doctor has the step for each.`,
   )
 
 function describe({ Password, Repositories: covered, Skipped }: AddedBackupTarget): string[] {

@@ -5,6 +5,8 @@ import { nodeAttributesOf } from '#model/node.ts'
 import type { ApiBackupTarget } from '#model/responses/backups.ts'
 import type { ApiNode, ApiService, ApiTask } from '#model/responses/objects.ts'
 import { isGlobal } from '#model/service-mode.ts'
+import { adviseMove } from '#model/volumes/advice.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { conflictError } from '../session/command-error.ts'
 import { nodeName } from '../session/session.ts'
@@ -83,7 +85,7 @@ export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Loss
     .map(({ Name, Reference }) => ({
       id: `volume:${Name}`,
       what: `it has the data of volume ${Name}`,
-      hint: `run \`meshctl volume move ${Reference} NODE\``,
+      hint: isKeptFolder(Name) ? adviseMove(Reference) : `run \`${adviseMove(Reference)}\``,
     }))
 
 /** Lists the cluster's data on a node that a drain does not move. */

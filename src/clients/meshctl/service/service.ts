@@ -1,4 +1,5 @@
 // The `service` commands, except for those that have a file of their own.
+import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
 import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { unnamedService } from '#model/responses/access.ts'
@@ -42,7 +43,10 @@ export async function createService(
 ): Promise<void> {
   const options = waitOptions(withRouteCheck(flags))
   const flagValues = new FlagValues(flags, session.io.env)
-  const requested = await resolveData(session.client, buildSpec(image, args, flagValues))
+  const requested = await resolveData(
+    session.client,
+    withAcceptedWriters(buildSpec(image, args, flagValues), flags.accept),
+  )
   const { spec, registryAuth } = await pinImage(session, requested, flagValues)
   const style = { listsOn: 'none', validate: () => validateNewSpec(session, spec) } as const
   if (!(await checkChange(session, { Services: [spec] }, flags, style))) return
@@ -313,7 +317,7 @@ export async function updateService(
   }
   await submitAndWait(session, name, withRouteCheck(flags), async ({ ID, Version, Spec }) => {
     const requested = withChosenOrder(Spec, applyFlags(Spec, flagValues), flagValues)
-    const changed = await resolveData(session.client, requested)
+    const changed = await resolveData(session.client, withAcceptedWriters(requested, flags.accept))
     const spec = await changeNetworks(session.client, changed, flagValues)
     // Without --image, the service keeps the digest that it runs.
     const shouldPin = flagValues.has('image') || flagValues.isOn('with-registry-auth') === true

@@ -1,6 +1,7 @@
 // `stack deploy`: reads the cluster, plans, and applies the plan.
 import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -79,7 +80,7 @@ export async function deployStack(
   const state: DeployedState = { services, networks, data, isConfined }
   const diagnostics = new Diagnostics()
   const routed = await withExposedPorts(session, pinned, isDryRun, diagnostics)
-  const stack = await withTraefikSiteDefaults(session, routed)
+  const stack = withWriters(await withTraefikSiteDefaults(session, routed), wait.acceptedRisks)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, { prunes, isConfined })
 
@@ -116,6 +117,11 @@ export async function deployStack(
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, steps, { ...wait, isDetached, registryAuths })
 }
+
+const withWriters = (stack: Stack, accepted: readonly string[] | undefined): Stack => ({
+  ...stack,
+  services: stack.services.map((it) => ({ ...it, spec: withAcceptedWriters(it.spec, accepted) })),
+})
 
 /** Reads the services that a plan needs. All services are a large response, which only the check of ports needs. */
 async function readServices({ client }: Session, stack: Stack): Promise<ApiService[]> {

@@ -1,4 +1,4 @@
-// The writable mounts that no backup holds, and that no label excludes.
+// The data that no backup holds.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { decidingUsers, userGroupsOf } from '#model/backup/planning/coverage.ts'
 import {
@@ -8,13 +8,15 @@ import {
   needsInclusion,
 } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
 import { backupLabel, backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { selectsMount } from '#model/labels/label-row.ts'
 import type { SkippedMount } from '#model/responses/backups.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isCachePath } from '#model/volumes/image-volumes.ts'
-import { classifyMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
+import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 
@@ -37,9 +39,10 @@ export function skippedMountsOf(
   }
   const shared = userGroupsOf(catalog).filter((users) => users.length > 1)
   return servicesOf(catalog).flatMap((service) => [
-    ...dataMountsOf(service).flatMap((mount) => {
+    ...wantedMountsOf(catalog, service).flatMap((mount) => {
       const cause =
         explainGap(catalog, service, mount) ??
+        explainOwnDump(catalog, { service, mount }) ??
         explainOtherDump({ service, mount }, shared) ??
         (canBackUp ? null : noTarget)
       if (cause === null) return []
@@ -54,10 +57,28 @@ export function skippedMountsOf(
   ])
 }
 
-const howToExclude = (target: string): string =>
-  `if it needs no backup, list ${target} in mesh.volume.cache, or set ${backupLabel}=none for the whole service`
+/** Lists the data that a label keeps out of the backups. */
+export function excludedMountsOf(catalog: CatalogReader): SkippedMount[] {
+  return servicesOf(catalog).flatMap((service) => {
+    const label = backupSettingsOf(service.labels).isOff
+      ? `${backupLabel}=none`
+      : `${backupLabel}.exclude`
+    return dataMountsOf(catalog, service)
+      .filter(({ isExcluded }) => isExcluded)
+      .map(({ source, target }) => ({
+        Service: service.name,
+        Mount: source || target,
+        Reason: `it is excluded by ${label}`,
+        Remedy: '',
+        IsExcluded: true as const,
+      }))
+  })
+}
 
-const isExcluded = ({ labels }: ServiceView, target: string): boolean =>
+const howToExclude = (target: string): string =>
+  `if it needs no backup, list ${target} in ${backupLabel}.exclude`
+
+const isLabelled = ({ labels }: ServiceView, target: string): boolean =>
   backupSettingsOf(labels).isOff ||
   selectsMount(backupSettingsOf(labels).exclude, target) ||
   isCachePath(labels, target)
@@ -70,23 +91,27 @@ function imageVolumesOf(catalog: CatalogReader, service: ServiceView): string[] 
   const paths = tasksOfService(catalog, service.id).flatMap(({ isRunnable, body }) =>
     isRunnable ? (body.ImageVolumes ?? []) : [],
   )
-  return [...new Set(paths)].filter((path) => !isExcluded(service, path))
+  return [...new Set(paths)].filter((path) => !isLabelled(service, path))
 }
 
-/**
- * Lists the writable mounts of a service that need a backup. It leaves out what a label excludes,
- * and what holds no data: memory, sockets and the kernel's folders.
- */
-function dataMountsOf(service: ServiceView): ClassifiedMount[] {
+/** Lists the mounts of a service that hold data, which caches, memory, sockets and the system's folders do not. */
+function dataMountsOf(catalog: CatalogReader, service: ServiceView): ClassifiedMount[] {
   const { Spec } = service.body
-  return classifyMounts(Spec, 1, service.id).filter((mount, index) => {
-    if (!mount.isWritable || isExcluded(service, mount.target)) return false
-    if (mount.class === 'bind') return needsInclusion(mount)
-    const { Type, VolumeOptions } = Spec.TaskTemplate.ContainerSpec?.Mounts?.[index] ?? {}
-    const fileSystem = VolumeOptions?.DriverConfig?.Options?.['type']
-    return Type !== 'tmpfs' && fileSystem !== 'tmpfs' && fileSystem !== 'ramfs'
-  })
+  return withKeptFolders(catalog, service, classifyMounts(Spec, 1, service.id)).filter(
+    (mount, index) => {
+      if (!mount.isWritable || isCachePath(service.labels, mount.target)) return false
+      if (mount.isBind) {
+        return writesData(mount) || (needsInclusion(mount) && isIncluded({ service, mount }))
+      }
+      const { Type, VolumeOptions } = Spec.TaskTemplate.ContainerSpec?.Mounts?.[index] ?? {}
+      const fileSystem = VolumeOptions?.DriverConfig?.Options?.['type']
+      return Type !== 'tmpfs' && fileSystem !== 'tmpfs' && fileSystem !== 'ramfs'
+    },
+  )
 }
+
+const wantedMountsOf = (catalog: CatalogReader, service: ServiceView): ClassifiedMount[] =>
+  dataMountsOf(catalog, service).filter(({ isExcluded }) => !isExcluded)
 
 function explainGap(
   catalog: CatalogReader,
@@ -106,30 +131,48 @@ function explainGap(
   if (mount.class === 'disposable') {
     return gap('it ends with its task', 'give the volume a fixed name')
   }
-  if (mount.class === 'shared' || volumes.some(({ body }) => isOnSharedStorage(body))) {
-    return gap('it is on shared storage, or has another driver', 'back it up where it is stored')
-  }
+  const isShared = mount.class === 'shared' || volumes.some(({ body }) => isOnSharedStorage(body))
+  const hasHome = !isShared && volumes.some(({ home }) => home !== null)
 
-  if (needsInclusion(mount) && !isIncluded({ service, mount })) {
-    if (mount.class === 'bind') return gap('it is a bind mount', include)
-    return mount.class === 'replicated' && volumes.some(({ home }) => home !== null)
-      ? gap('only the copy of the first replica is backed up', include)
-      : gap('each node has a copy of its own', include)
-  }
-  if (needsInclusion(mount) && !hasKnownNode(catalog, { service, mount })) {
+  if (mount.class === 'kept' && hasHome) return null
+  if (needsInclusion(mount) && isIncluded({ service, mount })) {
+    if (hasKnownNode(catalog, { service, mount })) return null
     return gap('no task shows which node has it', 'start the service until its first backup')
   }
+  if (isShared) {
+    const remedy = `back it up where it is stored${mount.isBind ? `, or ${include}` : ''}`
+    return gap('it is on shared storage, or has another driver', remedy)
+  }
+  if (mount.class !== 'kept') {
+    const copies = hasHome
+      ? 'only the copy of the first replica is backed up'
+      : 'each node has a copy of its own'
+    return gap(copies, include)
+  }
 
+  if (clusterOf(catalog)?.keepsVolumes === false) {
+    return gap('it has no home', 'run `meshctl swarm update --volume-placement home`')
+  }
+  // A volume has no data before its first task, but a folder may.
+  if (!mount.isBind) return null
+  return keepsFolders(catalog)
+    ? gap('no task has given it a home yet', 'let the service run once')
+    : gap('a node runs an earlier release, which keeps no folders', 'upgrade every node')
+}
+
+/** Explains that the service's own dump is stored in place of this mount and of another, or returns null. */
+function explainOwnDump(catalog: CatalogReader, { service, mount }: VolumeUse): GapCause | null {
   // The dump of a database is unlikely to contain a second volume, such as one with uploads.
   const isBackedUp = (it: ClassifiedMount): boolean =>
     it.class === 'kept' || (needsInclusion(it) && isIncluded({ service, mount: it }))
-  const dumped = dataMountsOf(service).filter(
+  const dumped = wantedMountsOf(catalog, service).filter(
     (it) => isBackedUp(it) && isDumped({ service, mount: it }),
   )
-  if (dumped.length < 2 || !dumped.some((it) => it.target === target)) return null
+  const sources = new Set(dumped.map(({ source }) => source))
+  if (sources.size < 2 || !sources.has(mount.source)) return null
   return {
     Reason: `${backupLabel}.dump is stored in place of its files`,
-    Remedy: `keep the dumped data in a kept volume, and list the other mounts in the label ${backupLabel}.include`,
+    Remedy: `list the mounts that the dump lacks in the label ${backupLabel}.include`,
   }
 }
 

@@ -657,6 +657,6 @@ function checkOf({ service, mount }: VolumeUse, Command: string, IsDump: boolean
     ),
     SecurityOptions: containerOptionsOf(service.labels).securityOptions ?? [],
   }
-  const Target = mount.target
-  return { ServiceID: service.id, Command, IsDump, Target, Image, Env, User, Dir, Limits }
+  const place = { Target: mount.target, ...(mount.subpath && { Subpath: mount.subpath }) }
+  return { ServiceID: service.id, Command, IsDump, ...place, Image, Env, User, Dir, Limits }
 }

@@ -21,7 +21,7 @@ import { backupSettingsOf, isBackupLabel } from '#model/labels/backup-labels.ts'
 import { nodeById } from '#model/node.ts'
 import type { BackupOverview, BackupReport } from '#model/responses/backups.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
-import { classifyMounts } from '#model/volumes/mounts.ts'
+import { volumeMountsOf } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { skippedMountsOf } from './gaps.ts'
 import { obstacleOf } from './plan.ts'
@@ -68,7 +68,7 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
   const isServed = (service: ServiceView): boolean =>
     covered.some(({ users }) => users.some((user) => user.service.id === service.id)) ||
     includedMountsOf(service).length > 0 ||
-    classifyMounts(service.body.Spec).some(
+    volumeMountsOf(catalog, service).some(
       (it) =>
         it.class === 'kept' &&
         !volumesNamed(catalog, it.source).some(({ body }) => isOnSharedStorage(body)),
@@ -113,7 +113,7 @@ export function reportOf(
   return {
     ...publicFields(subject.body),
     ...(home && { Node: home.name }),
-    Services: users.map(({ service }) => service.name),
+    Services: [...new Set(users.map(({ service }) => service.name))],
     ...(volume && { Method: isDump ? 'dump' : settings.method }),
     ...statusOf(subject, catalog, nowMs),
     ...(obstacle && { Obstacle: obstacle }),
@@ -151,8 +151,9 @@ function statusOf(
   }
 
   const shrinkage = explainShrinkage(subject.body)
-  if (shrinkage !== undefined)
+  if (shrinkage !== undefined) {
     return { Status: 'shrunken', Problem: shrinkage.why, Hint: shrinkage.hint }
+  }
   if (verify?.Error !== undefined) return { Status: 'unrestorable', Problem: verify.Error }
   return { Status: Backups.length === 0 ? 'pending' : 'ok' }
 }

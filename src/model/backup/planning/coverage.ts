@@ -1,6 +1,7 @@
 // What is backed up where: joins the targets, the kept volumes and the labels of their services.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize, newObject, putChange, typedBody } from '../../catalog-object.ts'
+import { selectsMount } from '../../labels/label-row.ts'
 import { nextRunMs, type ScheduleTimes } from '../../labels/schedule-labels.ts'
 import { jsonEqual } from '../../json-equal.ts'
 import { backupLabel, backupSettingsOf, isBackupLabel } from '../../labels/backup-labels.ts'
@@ -17,6 +18,7 @@ import { volumeRepositoryName, type BackupRepository } from '../repository.ts'
 import { backupTargetsOf, type BackupTarget } from '../target.ts'
 import {
   includedMountsIn,
+  isIncluded,
   isInUse,
   mountRepositoryName,
   type IncludedMount,
@@ -50,6 +52,7 @@ type Labels = Readonly<Record<string, string>>
 
 const settingsOf = memoize(backupSettingsOf)
 const noLabels: Labels = {}
+const includeLabel = `${backupLabel}.include`
 
 /** Lists the volumes that have a home, and so can be backed up. */
 export const keptVolumesOf = (catalog: CatalogReader): VolumeView[] =>
@@ -122,6 +125,17 @@ function usersOf(
   )
 }
 
+/** Whether `mesh.backup.exclude` keeps a volume out of the backups, and so out of restores. */
+export function isExcludedVolume(catalog: CatalogReader, volume: VolumeView): boolean {
+  const users = decidingUsers(usersOf(usesByName(catalog).get(volume.name) ?? [], volume, catalog))
+  return (
+    users.length > 0 &&
+    users.every(({ service, mount }) =>
+      selectsMount(backupSettingsOf(service.labels).exclude, mount.target),
+    )
+  )
+}
+
 /** The users whose labels count: those that write to the volume, or all if none does. */
 export function decidingUsers(users: readonly VolumeUse[]): readonly VolumeUse[] {
   const writers = users.filter(({ mount }) => mount.isWritable)
@@ -138,7 +152,12 @@ function mergeLabels(users: readonly VolumeUse[]): Labels {
   )
   if (wanting.length === 0) return { [backupLabel]: 'none' }
   const entries = wanting.toReversed().flatMap(({ service }) => Object.entries(service.labels))
-  return Object.fromEntries(entries.filter(([label]) => isBackupLabel(label)))
+  const merged = Object.fromEntries(entries.filter(([label]) => isBackupLabel(label)))
+  if (!wanting.some(({ mount }) => mount.isBind && mount.class === 'kept')) return merged
+
+  // The node knows no mount targets, and must know whether it may upload a large folder.
+  const { [includeLabel]: _targets, ...others } = merged
+  return wanting.some(isIncluded) ? { ...others, [includeLabel]: 'all' } : others
 }
 
 /** The schedule of a subject: that of its labels, or else that of its target. */

@@ -1,25 +1,31 @@
-// The bind mounts and per-node volumes that `mesh.backup.include` adds to the backups. Their paths come
+// The mounts without a home that `mesh.backup.include` adds to the backups. Their paths come
 // from the specs, and their nodes from the tasks that the leader has assigned.
 import { hash32 } from '#mesh/base/hash.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../../catalog-object.ts'
 import { expandTemplate } from '../../container-template.ts'
-import { cleanPath } from '../../formats/posix-path.ts'
+import { cleanPath, pathsDownTo } from '../../formats/posix-path.ts'
 import { backupSettingsOf } from '../../labels/backup-labels.ts'
 import { nodeById, type NodeView } from '../../node.ts'
 import { servicesOf, servingOf, type ServiceView } from '../../service.ts'
 import { isGlobal } from '../../service-mode.ts'
-import { endedAtMs, runningAtMs, tasksOfService, type TaskView } from '../../task.ts'
+import { endedAtMs, hasRun, tasksOfService, type TaskView } from '../../task.ts'
 import {
   classifyMounts,
   classifyTaskMounts,
-  volumeNamePattern,
   isSocket,
+  volumeNamePattern,
+  writesData,
   type ClassifiedMount,
 } from '../../volumes/mounts.ts'
 import { mountsOfSlots, type VolumeUse } from '../../volumes/users.ts'
-import { buildVolumeView, volumesNamed, type VolumeView } from '../../volumes/volume.ts'
-import { repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
+import {
+  buildVolumeView,
+  isOnSharedStorage,
+  volumesNamed,
+  type VolumeView,
+} from '../../volumes/volume.ts'
+import { pathInName, repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
 
 /** One path or volume on one node. */
 export interface IncludedMount {
@@ -95,13 +101,7 @@ export function volumeOfMount({ Node, Source }: NodeMount, createdAtMs = 0): Vol
 
 /** The name of a mount's repository. It has the id of the node, so that no other node gets its password. */
 export const mountRepositoryName = ({ name, id }: VolumeView): string =>
-  `mount-${name
-    .replace(/^\//, '')
-    .replaceAll(/[^\w-]/g, '_')
-    .slice(-60)}-${id}`
-
-const hasRun = (task: TaskView): boolean =>
-  task.state === 'running' || task.state === 'complete' || runningAtMs(task) !== null
+  `mount-${pathInName(name)}-${id}`
 
 interface MountObservation extends VolumeUse {
   readonly node: NodeView
@@ -140,11 +140,19 @@ function observationsOf(catalog: CatalogReader, service: ServiceView): MountObse
 export const hasKnownNode = (catalog: CatalogReader, { service, mount }: VolumeUse): boolean =>
   observationsOf(catalog, service).some((it) => it.mount.target === mount.target)
 
+/** Whether a mount is a kept volume of its node, or lies in a kept folder of its service there. */
+function isKeptThere(catalog: CatalogReader, { service, node, source }: MountObservation): boolean {
+  return [source, ...pathsDownTo(source)]
+    .flatMap((name) => volumesNamed(catalog, name))
+    .filter(({ home, body }) => home === node.id && !isOnSharedStorage(body))
+    .some(({ name, body }) => name === source || body.Services.includes(service.name))
+}
+
 /** Lists the included mounts of all nodes. It leaves out a kept volume on its home. */
 export function includedMountsIn(catalog: CatalogReader): IncludedMount[] {
   const observations = servicesOf(catalog)
     .flatMap((service) => observationsOf(catalog, servingOf(service)))
-    .filter(({ node, source }) => !volumesNamed(catalog, source).some((it) => it.home === node.id))
+    .filter((it) => !isKeptThere(catalog, it))
     .toSorted((left, right) => (left.service.name < right.service.name ? -1 : 1))
   return [...Map.groupBy(observations, (it) => `${it.node.id} ${it.source}`).values()].map(
     (all) => {
@@ -178,11 +186,15 @@ export function isInUse(
 
 /**
  * Whether `mesh.backup.dump` is stored in place of a mount's files. If the service writes to a kept
- * volume that is not included, the dump belongs to that one, and the included mounts keep their files.
+ * volume that is not included, the dump belongs to that one, and its folders and included mounts keep
+ * their files. Among folders, it belongs to those that are not included.
  */
 export function isDumped({ service, mount }: VolumeUse): boolean {
   if (backupSettingsOf(service.labels).dump === null) return false
-  const takesDump = (it: ClassifiedMount): boolean =>
-    it.class === 'kept' && it.isWritable && !isIncluded({ service, mount: it })
-  return !isIncluded({ service, mount }) || !classifyMounts(service.body.Spec).some(takesDump)
+  const takers = classifyMounts(service.body.Spec).filter(
+    (it) => writesData(it) && !it.isExcluded && !isIncluded({ service, mount: it }),
+  )
+  const hasVolume = takers.some((it) => it.class === 'kept')
+  if (!isIncluded({ service, mount })) return !mount.isBind || !hasVolume
+  return !hasVolume && !(mount.class === 'kept' && takers.some((it) => it.class === 'bind'))
 }

@@ -273,7 +273,7 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /mesh/backup-targets/{}': { response: null }
   'GET /mesh/backups': { query: Stale & BackupSelection; response: backups.BackupReport[] }
   'GET /mesh/backups/gaps': {
-    query: Pick<BackupSelection, 'name'> & Stale
+    query: Pick<BackupSelection, 'name'> & Stale & { excluded?: Flag }
     response: backups.SkippedMount[]
   }
   'GET /mesh/backups/passwords': { query: BackupSelection; response: recovery.RepositoryPassword[] }

@@ -8,6 +8,7 @@ import { boundFolderOf, idRangeOf, isPlainVolume } from '../../containers/engine
 import { emptyFolder, syncFileSystem } from '../../copy/programs.ts'
 import { fillFolder, requireEmptyFolder } from '../../transfer/bound-folder.ts'
 import { copyPath, unlessMissing } from '../../transfer/transfer-files.ts'
+import { requireOutsideEngine } from '../../volumes/kept-folders.ts'
 import { classifyFolder, setAside } from '../../volumes/set-aside.ts'
 import { replaceFile, volumePaths } from '../../volumes/volume-files.ts'
 import { identifyFolder } from '../../volumes/volume-folder.ts'
@@ -38,9 +39,7 @@ export async function folderOfMount(source: string, context: BackupContext): Pro
   if (!(await stat(folder)).isDirectory()) {
     throw backupFault(`${source} is not a folder`, dataRemedies.includeParent)
   }
-  if (folder === '/' || `${await realpath(dataRoot)}/`.startsWith(`${folder}/`)) {
-    throw backupFault(`${source} contains the engine's data root`, dataRemedies.exclude)
-  }
+  await requireOutsideEngine(dataRoot, source)
   return folder
 }
 

@@ -1,14 +1,18 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
+import { realpath } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
+import { humanBytes } from '#model/formats/units.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
+import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, queryTree } from '../../copy/programs.ts'
+import { copyKeptFile, fileInCopy, pathKindOf } from '../../volumes/kept-folders.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import { readFolder } from '../../volumes/volume-folder.ts'
 import { backupFault } from '../restic-errors.ts'
@@ -42,6 +46,8 @@ interface VolumeSource {
   readonly directory: string
   /** The folder with the files. */
   readonly data: string
+  /** `data` is a single kept file. */
+  readonly isFile?: boolean
 }
 
 const maxStartWaitMs = 120_000
@@ -103,11 +109,32 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
   }
 
   // Only this node's engine says where the data is. The catalog may have the path of a former home.
-  const found = await requireEngine(context).volumes.inspect(volume.name)
-  const fault = findDataFault(volume, (await readFolder(paths, found?.options['device'])).record)
+  const { name } = volume
+  const found = isKeptFolder(name) ? null : await requireEngine(context).volumes.inspect(name)
+  const device = isKeptFolder(name) ? name : found?.options['device']
+  const fault = findDataFault(volume, (await readFolder(paths, device)).record)
   if (fault !== null) throw backupFault(fault.text, fault.remedy)
-  const data = (found && boundFolderOf(found)) ?? paths.data
-  return { item, volume, directory: paths.directory, data }
+  const source = { item, volume, directory: paths.directory }
+  if (!isKeptFolder(name)) return { ...source, data: (found && boundFolderOf(found)) ?? paths.data }
+
+  const isFile = (await pathKindOf(name)) === 'file'
+  const data = isFile ? await realpath(name) : await folderOfMount(name, context)
+  if (item.Run.Dump === undefined) await requireWantedSize({ ...source, data }, context)
+  return { ...source, data, isFile }
+}
+
+/** Refuses to upload a large folder, such as a media library, unless a label asks for that. */
+async function requireWantedSize(
+  { item, volume, data }: VolumeSource,
+  { signal }: BackupContext,
+): Promise<void> {
+  if (backupSettingsOf(item.Labels ?? {}).include === 'all') return
+  const bytes = await diskUsage(data, signal, ['--apparent-size'])
+  if (bytes <= maxUnaskedBytes) return
+  throw backupFault(
+    `${volume.name} holds ${humanBytes(bytes)}, and no more than ${humanBytes(maxUnaskedBytes)} are uploaded unasked`,
+    dataRemedies.decideOnSize,
+  )
 }
 
 /**
@@ -139,6 +166,7 @@ async function stageAlone(
   if (item.Run.Dump !== undefined) {
     return { name: 'dump', ...(await writeDump(source, item.Run.Dump, context)) }
   }
+  if (source.isFile) return null
   // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
   // has put there, restic would store only the link.
   const top = join(directory, '_data')
@@ -147,7 +175,7 @@ async function stageAlone(
     (await isRealFolder(top)) &&
     (top === data || (await hasFiles(top, context)))
   await requireTaskView(source, isLive ? top : data, context)
-  if (methodOf(source) === 'live' && item.Mount?.Source.startsWith('/')) {
+  if (methodOf(source) === 'live' && source.volume.name.startsWith('/')) {
     return { parent: dirname(data), name: basename(data), isLive: true }
   }
   return isLive ? { parent: directory, name: '_data', isLive } : null
@@ -184,14 +212,18 @@ async function copyTogether(
   }
 
   let bytes = 0
-  for (const { data } of sources) bytes += await diskUsage(`${data}/`, context.signal)
+  for (const { data, isFile } of sources) {
+    bytes += await diskUsage(isFile ? data : `${data}/`, context.signal)
+  }
   await requireSpace(first.directory, bytes, 'the copy', dataRemedies.freeSpaceOrDump)
 
   using scope = new DisposableStack()
-  const copies: PreCopy[] = []
-  for (const { item, volume, data } of sources) {
+  const copies: Pick<PreCopy, 'finish'>[] = []
+  for (const { item, volume, data, isFile } of sources) {
     const parent = await createScratch(context, volume.name, 'staged')
-    copies.push(scope.use(await preCopy(data, join(parent, '_data'), context)))
+    const copy = join(parent, '_data')
+    if (isFile) copies.push({ finish: () => copyKeptFile(data, fileInCopy(copy, volume.name)) })
+    else copies.push(scope.use(await preCopy(data, copy, context)))
     staged.set(item, { parent, name: '_data' })
   }
 

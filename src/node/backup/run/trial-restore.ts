@@ -1,11 +1,14 @@
 // Restores the newest backup of each repository of a run into a scratch folder, and checks it.
-import { chmod } from 'node:fs/promises'
-import { join } from 'node:path'
+import { chmod, realpath } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { Backup, TrialCheck } from '#model/backup/repository.ts'
 import type { RunResult } from '#model/backup/run-record.ts'
+import { containsPath } from '#model/formats/posix-path.ts'
 import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
+import { volumeById } from '#model/volumes/volume.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
 import { backupFault, interruption, soundsUnreachable } from '../restic-errors.ts'
 import { restoreForTrial } from '../restore.ts'
@@ -90,7 +93,7 @@ async function restore(
     snapshot: backup.ID,
     folder: scratch,
     idRange: idRangeOf(await requireEngine(context).volumes.dataRoot()),
-    isOfMount: item.Mount !== undefined,
+    isOfMount: item.Mount !== undefined || isKeptFolder(item.Volume.Name),
     signal: context.signal,
   })
   if (entry !== (backup.IsDump ? 'dump' : '_data')) {
@@ -101,7 +104,21 @@ async function restore(
   await chmod(scratch, 0o777)
   const folder = backup.IsDump ? scratch : join(scratch, '_data')
   const checks = (item.Run.Checks ?? []).filter(({ IsDump }) => IsDump === (backup.IsDump ?? false))
-  return checks.map((check) => ({ check, folder }))
+  const volume = volumeById(context.catalog(), item.Volume.ID)
+  const file = volume?.body.IsFile ? basename(volume.name) : undefined
+  const mountOf = async (check: TrialCheck): Promise<RestoredMount> => ({
+    check,
+    folder: backup.IsDump ? folder : await resolveWithin(folder, check.Subpath ?? file ?? ''),
+  })
+  return Promise.all(checks.map(mountOf))
+}
+
+/** Resolves a part of a restored folder. A link in a backup must not lead to the files of this node. */
+async function resolveWithin(folder: string, subpath: string): Promise<string> {
+  if (subpath === '') return folder
+  const path = await realpath(join(folder, subpath)).catch(() => null)
+  if (path !== null && containsPath(await realpath(folder), path)) return path
+  throw backupFault(`the backup does not hold ${subpath}`)
 }
 
 async function runCheck(restored: readonly RestoredMount[], context: BackupContext): Promise<void> {

@@ -1,23 +1,27 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type Docker from 'dockerode'
-import { cleanPath } from '#model/formats/posix-path.ts'
+import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
-import type {
-  EngineVolume,
-  EngineVolumes,
-  NewVolumeSettings,
-  VolumeUser,
+import {
+  boundFolderOf,
+  type EngineVolume,
+  type EngineVolumes,
+  type NewVolumeSettings,
+  type VolumeUser,
 } from '../engine-volumes.ts'
 import { findHiddenFolder } from '../task-mounts.ts'
 import type { DockerCalls } from './calls.ts'
 import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
 
-/** Whether one folder is the other, or lies in it. The root is left out, because monitoring agents mount it. */
-const overlaps = (left: string, right: string): boolean =>
-  `${left}/`.startsWith(`${right}/`) || `${right}/`.startsWith(`${left}/`)
+function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] {
+  // The tasks of meshd have Swarm's labels too.
+  if ('mesh.task' in labels) return undefined
+  if ('com.docker.swarm.service.id' in labels) return 'swarm'
+  return 'com.docker.compose.project' in labels ? 'compose' : undefined
+}
 
 /** The volumes of a Docker engine. */
 export class DockerVolumes implements EngineVolumes {
@@ -68,25 +72,37 @@ export class DockerVolumes implements EngineVolumes {
 
   async usersOf(names: readonly string[]): Promise<readonly VolumeUser[]> {
     const paths = names.filter((name) => name.startsWith('/'))
+    const bound = paths.length > 0 ? await this.#volumesBoundIn(paths) : []
     const isWanted = ({
       Name = '',
       Type,
       Source,
     }: Docker.ContainerInfo['Mounts'][number]): boolean =>
-      names.includes(Name) ||
-      (Type === 'bind' && paths.some((it) => overlaps(cleanPath(Source), it)))
+      [...names, ...bound].includes(Name) ||
+      (Type === 'bind' && paths.some((it) => containsPath(it, Source)))
     const filters = paths.length > 0 ? {} : { volume: [...names] }
     const running = await this.#calls.listContainers({ filters })
     const users = paths.length > 0 ? running.filter(({ Mounts }) => Mounts.some(isWanted)) : running
     return users.map((container) => ({
       id: container.Id,
       name: container.Names[0]?.slice(1) ?? '',
+      owner: ownerOf(container.Labels),
       taskId: container.Labels['mesh.task'] ?? '',
       isOwnTask: isOwnedBy(container, this.#owner),
       isWriter: container.Mounts.some((mount) => mount.RW && isWanted(mount)),
       isPaused: container.State === 'paused',
       isStarting: container.Status.includes('health: starting'),
     }))
+  }
+
+  async #volumesBoundIn(paths: readonly string[]): Promise<string[]> {
+    const { Volumes } = await this.#calls.run((abortSignal) =>
+      this.#docker.listVolumes({ filters: { driver: ['local'] }, abortSignal }),
+    )
+    return (Volumes ?? []).flatMap(({ Name, Driver, Options }) => {
+      const folder = boundFolderOf({ driver: Driver, options: Options ?? {}, labels: {} })
+      return folder && paths.some((path) => containsPath(path, folder)) ? Name : []
+    })
   }
 
   async findHiddenFiles(name: string, folder: string): Promise<NodeError | null> {

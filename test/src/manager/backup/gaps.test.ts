@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
+import { excludedMountsOf, skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { certificatesIn, parseS3Credentials } from '#model/backup/address.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
 import type { BackupRepository, UploadFailure } from '#model/backup/repository.ts'
@@ -10,8 +10,8 @@ import { formerStoresOf, storeRemovalWarnings } from '#model/backup/store-node.t
 import { backupTargetByName } from '#model/backup/target.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
-import { listPerNodeCopies } from '#model/volumes/copies.ts'
-import { unstoredVolume } from '#model/volumes/volume.ts'
+import { listCopies, listPerNodeCopies } from '#model/volumes/copies.ts'
+import { unstoredVolume, volumeById } from '#model/volumes/volume.ts'
 import { formatCause } from '#mesh/base/mesh-error.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
@@ -43,7 +43,7 @@ describe('a writable mount without a backup', () => {
     assert.equal(gapsOf(cluster)[0], 'data: there is no backup target')
     cluster.addTarget()
     assert.deepEqual(gapsOf(cluster), [
-      '/srv: it is a bind mount',
+      '/srv: no task has given it a home yet',
       '/anonymous: it ends with its task',
     ])
     cluster.putService('db', mounts, { ...include, 'mesh.volume.cache': '/anonymous' })
@@ -53,6 +53,23 @@ describe('a writable mount without a backup', () => {
     assert.deepEqual(gapsOf(cluster), [])
     cluster.remove('task', 'db-1')
     assert.deepEqual(gapsOf(cluster), [])
+  })
+
+  test('is no folder with a home, and is told apart if mesh.backup.exclude lists it', () => {
+    const cluster = new BackupCluster()
+    for (const path of ['/srv', '/films']) {
+      cluster.addVolume(path, 1, path.slice(1))
+      cluster.changeVolume(path.slice(1), { Services: ['db'] })
+    }
+    cluster.putService('db', ['/srv', '/srv/db', '/films'], { 'mesh.backup.exclude': '/films' })
+    cluster.addTarget()
+    cluster.settle()
+    cluster.settle(minute)
+    assert.deepEqual([gapsOf(cluster), cluster.running], [[], ['backup /srv']])
+    assert.deepEqual(
+      excludedMountsOf(cluster.catalog).map(({ Mount }) => Mount),
+      ['/films'],
+    )
   })
 
   test('may be a volume that only the image declares', () => {
@@ -93,6 +110,19 @@ describe('a writable mount without a backup', () => {
 })
 
 describe('an included mount', () => {
+  test('gives its backups to the folder once that has a home, and gets no more', () => {
+    const cluster = started(['/srv'], include)
+    cluster.reportRun('/srv@n2')
+    cluster.addVolume('/srv', 1, 'srv')
+    cluster.settle()
+    const [backup] = cluster.repository('/srv@n2').Backups
+    const view = cluster.mesh.view()
+    const copies = listCopies(view, volumeById(cluster.catalog, 'srv') ?? assert.fail())
+    assert.equal(copies.find(({ Kind }) => Kind === 'backup')?.ID, backup?.ID ?? assert.fail())
+    assert.equal(cluster.report('/srv@n2').Status, 'off')
+    assert.equal(cluster.repository('srv').Labels?.['mesh.backup.include'], 'all')
+  })
+
   test('is copied with the volumes of its task, and only its node may append', () => {
     const cluster = started(['data', '/srv'], include)
     const { Name, Run } = cluster.repository('/srv@n2')

@@ -424,9 +424,12 @@ describe('doctor', () => {
 
   test('warns of backup labels without a kept volume or without a target', () => {
     const cluster = backedUp({ 'mesh.backup': '@hourly' })
-    cluster.putService('bound', ['/srv'], { 'mesh.backup.dump': 'dump' })
+    cluster.putService('bound', ['/srv'], {
+      'mesh.backup.dump': 'dump',
+      'mesh.volume.shared': 'all',
+    })
     assert.deepEqual(findingsOf(cluster), [
-      'warning: no backup holds /srv of service bound: it is a bind mount',
+      'warning: no backup holds /srv of service bound: it is on shared storage, or has another driver',
       'warning: the mesh.backup labels of bound have no effect',
     ])
     cluster.remove('backup-target', 'offsite')

@@ -67,6 +67,7 @@ describe('a home', () => {
       Name: 'data',
       Home: task.node,
       HasHadData: true,
+      StartedServices: [task.serviceId],
       Epoch: 1,
       Services: ['db'],
     })
@@ -307,7 +308,6 @@ describe('no home', () => {
     'several replicas': { replicas: 2 },
     'a cache': { Labels: { 'mesh.volume.cache': '/data' } },
     NFS: { mounts: [volumeMount('data', { VolumeOptions: nfs })] },
-    'a bind mount': { mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] },
   }
   for (const [name, options] of Object.entries(cases)) {
     test(`for ${name}`, () => {
@@ -552,27 +552,31 @@ function overlapsInDrain(options: StatefulOptions): boolean {
 describe('one writer', () => {
   test('a drain stops a task that writes data before it starts the next', () => {
     const bind: Mount = { Type: 'bind', Source: '/srv', Target: '/srv' }
+    const shared = { 'mesh.volume.shared': '/srv' }
     const plugin = volumeMount('data', { VolumeOptions: { DriverConfig: { Name: 'rbd' } } })
-    assert.equal(overlapsInDrain({ mounts: [bind] }), false)
+    assert.equal(overlapsInDrain({ mounts: [bind], Labels: shared }), false)
     assert.equal(overlapsInDrain({ mounts: [plugin] }), false)
-    assert.equal(overlapsInDrain({ mounts: [bind], UpdateConfig: { Order: 'start-first' } }), true)
+    assert.equal(
+      overlapsInDrain({ mounts: [bind], Labels: shared, UpdateConfig: { Order: 'start-first' } }),
+      true,
+    )
     assert.equal(overlapsInDrain({ mounts: [{ ...bind, ReadOnly: true }] }), true)
     assert.equal(overlapsInDrain({ mounts: [{ ...bind, Source: '/run/docker.sock' }] }), true)
   })
 
-  test('a task with a writable bind mount returns to its last node', () => {
+  test('a task with data that has no home returns to its last node', () => {
     const cluster = new HomeCluster()
-    cluster.deploy('db', { mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
+    cluster.deploy('db', { mounts: [volumeMount('{{.Node.Hostname}}', { Target: '/data' })] })
     const node = cluster.placeOf('db')
     cluster.burden(node)
     cluster.redeploy('db')
     assert.equal(cluster.placeOf('db'), node)
   })
 
-  test('a task with a writable bind mount waits 30 s for its last node to finish starting', () => {
+  test('a task with data that has no home waits 30 s for its last node to finish starting', () => {
     for (const startMs of [10_000, 30_000]) {
       const cluster = new HomeCluster()
-      cluster.deploy('db', { mounts: [{ Type: 'bind', Source: '/srv', Target: '/srv' }] })
+      cluster.deploy('db', { mounts: [volumeMount('{{.Node.Hostname}}', { Target: '/data' })] })
       const node = cluster.placeOf('db')
       const finish = restart(cluster, node)
       cluster.report(cluster.running[0] ?? assert.fail(), 'failed')

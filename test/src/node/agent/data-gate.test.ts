@@ -186,3 +186,33 @@ test('an empty start sets the data aside once, when no container uses it', async
   await fixture.clock.run(60_000)
   assert.deepEqual([disk.replaced, disk.ensure('data').marker?.epoch], [['rows'], 3])
 })
+
+for (const [owner, step] of [
+  ['swarm', 'meshctl swarm import'],
+  ['compose', 'docker compose down'],
+  [undefined, 'docker stop old-db'],
+] as const) {
+  test(`a first task waits for another writer, and names ${step}`, async () => {
+    const fixture = await atHome()
+    await fixture.setVolume('v1', { ...volume, StartedServices: [] })
+    fixture.engine.disk.foreignWriters.set('data', [{ name: 'old-db', owner }])
+    await fixture.assign('t1', kept())
+    await fixture.clock.run(60_000)
+    assert.deepEqual(verbs(fixture), [])
+    assert.match(
+      fixture.task('t1')?.err ?? '',
+      new RegExp(`^container old-db writes to data .*${step}.*--accept writer:old-db`),
+    )
+    fixture.engine.disk.foreignWriters.clear()
+    await fixture.clock.run(3000)
+    assert.equal(fixture.task('t1')?.state, 'running')
+  })
+}
+
+test('a restart does not wait for another writer', async () => {
+  const fixture = await atHome()
+  await fixture.setVolume('v1', { ...volume, StartedServices: ['web'] })
+  fixture.engine.disk.foreignWriters.set('data', [{ name: 'helper' }])
+  await fixture.assign('t1', kept({ ServiceID: 'web' }))
+  assert.equal(fixture.task('t1')?.state, 'running')
+})

@@ -1,0 +1,79 @@
+// The kept folders of this node. A folder is the user's, so its marker and the copies that were set
+// aside lie in a directory of meshd's own, below the engine's data root.
+import { constants } from 'node:fs'
+import {
+  chmod,
+  chown,
+  copyFile,
+  lstat,
+  mkdir,
+  readdir,
+  readFile,
+  realpath,
+  stat,
+} from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
+import { containsPath } from '#model/formats/posix-path.ts'
+import type { VolumeRecord } from '#model/observed.ts'
+import { dataRemedies } from '#model/remedies.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
+import { copyFault } from '../copy/programs.ts'
+import { folderDirectories, replaceFile, volumePaths } from './volume-files.ts'
+
+/** The file in a folder's directory that has its path. The directory's own name is a hash. */
+const pathFile = 'path'
+
+/** Creates the directory for the marker of a folder. It does not create the folder. */
+export async function createFolderDirectory(dataRoot: string, folder: string): Promise<void> {
+  const { directory } = volumePaths(dataRoot, folder)
+  await mkdir(directory, { recursive: true, mode: 0o700 })
+  await replaceFile(join(directory, pathFile), folder)
+}
+
+/** Lists the paths of the folders that have a directory on this node. */
+export async function listKeptFolders(dataRoot: string): Promise<string[]> {
+  const root = folderDirectories(dataRoot)
+  const folders: string[] = []
+  for (const name of await readdir(root).catch(() => [])) {
+    const line = await readFile(join(root, name, pathFile), 'utf8').catch(() => '')
+    if (isKeptFolder(line)) folders.push(line.slice(0, -1))
+  }
+  return folders
+}
+
+/** Tells what is at a path, unless that is a folder or cannot be examined. */
+export async function pathKindOf(path: string): Promise<VolumeRecord['pathKind']> {
+  const stats = await ifExists(stat(path)).catch(() => undefined)
+  if (stats === null) return 'missing'
+  return stats?.isFile() === true ? 'file' : undefined
+}
+
+/**
+ * Refuses a folder that holds the engine's data root, and so every other volume and its own copies.
+ *
+ * @throws MeshError `volume/copy-failed`.
+ */
+export async function requireOutsideEngine(dataRoot: string, folder: string): Promise<void> {
+  if (containsPath(await realpath(folder), await realpath(dataRoot))) {
+    throw copyFault(`${folder} contains the engine's data root`, dataRemedies.exclude)
+  }
+}
+
+/** Returns the path of a kept file in a copy of it. Every copy is a folder, as that of a volume is. */
+export const fileInCopy = (copy: string, file: string): string => join(copy, basename(file))
+
+/**
+ * Copies the content, the owner and the mode of a file. An existing file keeps its inode, which its
+ * containers have mounted. It does not flush the copy.
+ *
+ * @throws MeshError `volume/copy-failed` unless `from` is a regular file; a backup may hold a link there.
+ */
+export async function copyKeptFile(from: string, to: string): Promise<void> {
+  const stats = await ifExists(lstat(from))
+  if (stats?.isFile() !== true) throw copyFault(`${from} is not a file`)
+  await mkdir(dirname(to), { recursive: true })
+  await copyFile(from, to, constants.COPYFILE_FICLONE)
+  await chown(to, stats.uid, stats.gid)
+  await chmod(to, stats.mode)
+}
