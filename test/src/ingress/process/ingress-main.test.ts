@@ -419,6 +419,7 @@ test('reports a publish address that the machine lacks, and keeps the data path'
 })
 
 test('binds no address that a wildcard of the same listen label covers', () => {
+  ingress.receive({ kind: 'shutdown', graceful: false })
   start('0.0.0.0')
   const listen = ['10.0.0.7', '0.0.0.0', 'fd00::7']
   publish(
