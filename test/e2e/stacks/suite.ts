@@ -2,6 +2,7 @@ import type { ScenarioSuite } from '../engines/run-scenarios.ts'
 import { scriptsOfBothVersions } from './asset-scenario.ts'
 import { buildScenarios } from './build-scenarios.ts'
 import { databaseScenarios } from './database-scenarios.ts'
+import { dockerUserRule } from './docker-user-scenario.ts'
 import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { imageVolumes } from './image-volume-scenario.ts'
 import { limitedRequests } from './limit-scenario.ts'
@@ -32,6 +33,7 @@ export const stackSuite: ScenarioSuite = {
     ...socketScenarios,
     imageVolumes,
     limitedRequests,
+    dockerUserRule,
   ],
   exclusive: [
     ...databaseScenarios,
