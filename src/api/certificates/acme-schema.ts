@@ -4,6 +4,9 @@ import { parseHostPort } from '#mesh/base/host-port.ts'
 import { canonicalIp, isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { readChain } from '#mesh/identity/pem.ts'
+import { requiresBinding } from '#manager/acme/acme-session.ts'
+import { bindingFormat, bindingIn } from '#model/certificates/account-binding.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import {
   challengeTypes,
   dnsProviderNames,
@@ -11,10 +14,15 @@ import {
   type AcmeSettings,
 } from '#model/edge/acme-settings.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
+import { deadline } from '#platform/runtime/deadline.ts'
+import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
+import { requireVersion } from '../server/version-guards.ts'
 
 const maxCaLength = 64 * 1024
 const maxDelayMs = 3600 * 1000
+const directoryTimeoutMs = 5000
+const bindingHint = `store the CA's ${bindingFormat} with meshctl secret create, and add --acme-eab-secret NAME`
 
 const dnsSchema = z.strictObject({
   Provider: z.enum(dnsProviderNames),
@@ -51,10 +59,11 @@ export const acmeChangeSchema = z.strictObject({
     .string()
     .regex(/^[!-~]{1,128}$/, 'must be a name without spaces, such as shortlived')
     .exactOptional(),
+  EabSecret: z.string().min(1).max(64).exactOptional(),
   Enabled: z.boolean().exactOptional(),
   Removed: z
-    .array(z.enum(['Email', 'Directory', 'CaPem', 'Challenge', 'Dns', 'Profile']))
-    .max(6)
+    .array(z.enum(['Email', 'Directory', 'CaPem', 'Challenge', 'Dns', 'Profile', 'EabSecret']))
+    .max(7)
     .default([]),
 })
 
@@ -83,7 +92,38 @@ export function applyAcmeChange(
   else if (acme.Challenge === 'dns-01') {
     throw badRequest('dns-01 needs a DNS provider', undefined, 'add --acme-dns PROVIDER')
   }
+  if (changed.EabSecret !== undefined) checkBinding(changed.EabSecret, catalog)
   return acme
+}
+
+function checkBinding(secret: string, catalog: CatalogReader): void {
+  requireVersion(catalog, 'external account binding', { version: '1.3', role: 'manager' })
+  if (bindingIn(catalog, secret) !== null) return
+  const exists = dataByName(catalog, 'secret', secret) !== undefined
+  // The value is not quoted, in case it is the credential itself.
+  const state = exists ? `does not hold ${bindingFormat}` : 'does not exist'
+  throw badRequest(`the secret for the external account binding ${state}`, undefined, bindingHint)
+}
+
+/**
+ * Asks the CA that a change chooses whether it can work without a binding. A CA that does not answer
+ * passes, and its orders then show their error.
+ *
+ * @throws ApiError 400 if the CA requires a binding, and the settings would have none.
+ */
+export async function checkDirectory(
+  context: ApiContext,
+  change: z.infer<typeof acmeChangeSchema> | undefined,
+): Promise<void> {
+  if (change === undefined) return
+  const { catalog } = await context.linearizableView()
+  const acme = applyAcmeChange(storedEdgeSettings(catalog).Acme, change, catalog)
+  if (acme?.Directory === undefined || acme.EabSecret !== undefined) return
+
+  const { clock } = context.deps
+  using limit = deadline(clock, directoryTimeoutMs)
+  if (!(await requiresBinding(acme, { clock, signal: limit.signal }))) return
+  throw badRequest('the CA requires external account binding', undefined, bindingHint)
 }
 
 function checkDns({ Provider, Secret, Endpoint }: AcmeDnsSettings, catalog: CatalogReader): void {

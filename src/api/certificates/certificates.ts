@@ -2,8 +2,10 @@
 import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
+import { quote } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { acceptedKeyTypes, hasKeyType, keyTypeName } from '#mesh/identity/key-types.ts'
+import { readChain, splitCertificates } from '#mesh/identity/pem.ts'
 import { keyGenerator, readKeyPair } from '#manager/acme/key-pairs.ts'
 import { getBody, memoize } from '#model/catalog-object.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -17,9 +19,11 @@ import {
   certificatesOf,
   deleteCertificate,
   isValidAt,
+  isWorkingAt,
   putCertificate,
   wildcardOf,
   type CertifiedKey,
+  type StoredCertificate,
 } from '#model/certificates/certificate.ts'
 import { servedCertificate } from '#model/certificates/derive-credentials.ts'
 import { accountKeyOf, replaceAccount } from '#model/certificates/edge-keys.ts'
@@ -145,6 +149,7 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
 
   const ID = await retryOnContention(context, async ({ catalog }) => {
     const certificate = { ...pair, Source, ...(IsDefault && { IsDefault }) }
+    requireChain(catalog, certificate, clock.nowMs())
     const { id, change } = putCertificate(catalog, certificate, generateId(random))
     if (change.kind === 'create' && certificatesOf(catalog).length >= maxCertificates) {
       throw conflict(`the cluster can hold at most ${maxCertificates} certificates`)
@@ -153,6 +158,35 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
     return id
   })
   sendJson(request, 201, { ID, Names: pair.Names, Warnings: keyTypeWarnings(pair) })
+}
+
+/** Whether a chain has the certificate that has signed its leaf. A self-signed leaf is its own issuer. */
+function hasIssuer({ ChainPem }: CertifiedKey): boolean {
+  const chain = readChain(ChainPem) ?? []
+  return chain.some(({ publicKey }) => chain[0]?.verify(publicKey))
+}
+
+/**
+ * Checks that a certificate without its chain takes no name from a certificate that has one. Browsers
+ * may fetch what is missing, so an operator does not see that other clients fail.
+ *
+ * @throws ApiError 400 if it would.
+ */
+function requireChain(catalog: CatalogReader, added: StoredCertificate, nowMs: number): void {
+  if (hasIssuer(added)) return
+  const replaced = [
+    ...added.Names.map((name) => servedCertificate(catalog, name, nowMs)),
+    added.IsDefault ? certificatesOf(catalog).find(({ body }) => body.IsDefault) : undefined,
+  ]
+  const hasWorkingChain = (body: StoredCertificate): boolean =>
+    isWorkingAt(body, nowMs) && splitCertificates(body.ChainPem).length > 1 && hasIssuer(body)
+  if (!replaced.some((it) => it !== undefined && hasWorkingChain(it.body))) return
+
+  throw badRequest(
+    'the certificate cannot be used',
+    `it lacks the certificate of its issuer ${quote(added.Issuer)}, and would replace a complete chain`,
+    "add the file with the whole chain, such as fullchain.pem, or append the issuer's certificate",
+  )
 }
 
 /** Warns of a key that common clients refuse. A name has one certificate, so those clients lose the site. */
@@ -218,7 +252,7 @@ export const renewCertificate: ApiHandler<'POST /mesh/certificates/{}/renew'> = 
       if (order !== undefined && !isBackingOff(failure, nowMs)) return []
       if (failure?.LimitedBy !== undefined) {
         Warnings.push(
-          `the CA accepts no order for ${name} before ${formatRfc3339(failure.RetryAtMs)}`,
+          `the CA or the DNS provider accepts no order for ${name} before ${formatRfc3339(failure.RetryAtMs)}`,
         )
       }
       const id = order?.id ?? generateId(context.deps.random)

@@ -211,6 +211,7 @@ function acmeValues(acme: AcmeSettings): FlagValue[] {
     ['acme-ca', CaPem && 'own roots; see edge inspect', ''],
     ['acme-challenge', challenge, Challenge === undefined && challenge],
     ['acme-profile', Profile, ''],
+    ['acme-eab-secret', acme.EabSecret ?? '', ''],
     ['acme-dns', Dns?.Provider ?? '', ''],
     ...options.flatMap((text): FlagValue[] => (text ? [['acme-dns-opt', text, '']] : [])),
   ]

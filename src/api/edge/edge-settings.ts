@@ -31,7 +31,7 @@ import { validatePublishedPort } from '#model/published-ports.ts'
 import type { EdgeChange } from '#model/responses/endpoints/requests.ts'
 import { portClaim, servicesOf } from '#model/service.ts'
 import { hasRole } from '../auth/authorize.ts'
-import { acmeChangeSchema, applyAcmeChange } from '../certificates/acme-schema.ts'
+import { acmeChangeSchema, applyAcmeChange, checkDirectory } from '../certificates/acme-schema.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
@@ -187,6 +187,7 @@ export const inspectEdge: ApiHandler<'GET /mesh/edge'> = async (context, request
 export const updateEdge: ApiHandler<'POST /mesh/edge'> = async (context, request) => {
   context.requireManager()
   const { change, fileWarnings } = decodeChange(await readJson(request.req))
+  await checkDirectory(context, change.Acme)
 
   let liftWarnings: readonly string[] = []
   const write = async ({ catalog }: ClusterView): Promise<EdgeSettings> => {

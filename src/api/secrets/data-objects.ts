@@ -194,8 +194,15 @@ function planRemoval(catalog: CatalogReader, found: DataView): Change[] {
     throw invalid(what, ...explainRollbackUse(user))
   }
 
-  const dnsSecret = storedEdgeSettings(catalog).Acme?.Dns?.Secret
-  if (kind === 'secret' && dnsSecret?.toLowerCase() === name.toLowerCase()) {
+  const acme = storedEdgeSettings(catalog).Acme
+  const isNamed = (secret: string | undefined): boolean =>
+    kind === 'secret' && secret?.toLowerCase() === name.toLowerCase()
+  if (isNamed(acme?.EabSecret)) {
+    const hint =
+      'replace it with meshctl secret rotate, or change meshctl edge update --acme-eab-secret'
+    throw badRequest(`secret '${name}' is in use by the edge's ACME account`, undefined, hint)
+  }
+  if (isNamed(acme?.Dns?.Secret)) {
     const hint = 'replace it with meshctl secret rotate, or run meshctl edge update --acme-dns none'
     throw badRequest(`secret '${name}' is in use by the edge's DNS provider`, undefined, hint)
   }

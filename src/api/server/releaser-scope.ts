@@ -3,6 +3,7 @@
 import type { CatalogReader, ObjectRef } from '#mesh/catalog/types.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { getBody } from '#model/catalog-object.ts'
+import { acmeSecretsOf } from '#model/edge/acme-settings.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import {
@@ -117,13 +118,13 @@ export class ReleaserScope {
     const versions = versionsOf(catalog, current)
     const users = [...servicesUsing(catalog, versions), ...servicesRollingBackTo(catalog, versions)]
     const clusterSecrets = [
-      storedEdgeSettings(catalog).Acme?.Dns?.Secret,
+      ...acmeSecretsOf(storedEdgeSettings(catalog).Acme),
       ...backupTargetsOf(catalog).map(({ Secret }) => Secret),
     ]
 
     const why =
       kind === 'secret' && clusterSecrets.some((it) => it?.toLowerCase() === name.toLowerCase())
-        ? 'a backup target or the DNS provider uses it'
+        ? 'a backup target, the DNS provider or the ACME account uses it'
         : this.#findOtherUser(users.map(({ body }) => body.Spec))
     if (why !== null) throw releaserRefusal(`change the content of the ${kind} ${name}`, why)
   }

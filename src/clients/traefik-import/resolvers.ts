@@ -1,5 +1,10 @@
 // Translates Traefik's `certificatesResolvers` into the cluster's one ACME account.
-import type { AcmeDnsSettings, AcmeSettings } from '#model/edge/acme-settings.ts'
+import { parseBinding } from '#model/certificates/account-binding.ts'
+import {
+  isStagingDirectory,
+  type AcmeDnsSettings,
+  type AcmeSettings,
+} from '#model/edge/acme-settings.ts'
 import { groupEntries, OptionReader, type OptionEntry } from '#model/edge/read/traefik/options.ts'
 import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deployment.ts'
 
@@ -7,11 +12,13 @@ import { sectionOf, type ImportRemarks, type TraefikDeployment } from './deploym
 export interface ImportedResolvers {
   /**
    * The edge's ACME settings. Absent if there is no resolver, or if it cannot be imported. It lacks
-   * `CaPem` and `Dns.Secret`.
+   * `CaPem`, `EabSecret` and `Dns.Secret`.
    */
   readonly acme?: AcmeSettings
   /** The content of the secret for the DNS provider. */
   readonly credential?: string
+  /** The content of the secret for the external account binding. */
+  readonly binding?: string
   /** The paths of the root certificates to trust for the directory. */
   readonly caFiles: readonly string[]
   /** The path of each resolver's `acme.json`, by its name. */
@@ -101,7 +108,7 @@ export function translateResolvers(
       return []
     }
     const directory = options.text('acme.caserver')
-    const isStaging = directory.includes('staging')
+    const isStaging = isStagingDirectory(directory)
     // Only a DNS challenge can renew a wildcard.
     const rank =
       (isStaging ? 0 : 4) + (options.has('acme.dnschallenge') ? 2 : 0) + Number(name === preferred)
@@ -140,8 +147,18 @@ export function translateResolvers(
     })
     return { caFiles: [], storages }
   }
-  if (options.has('acme.eab')) return refuse('eab', 'is not supported')
   if (!/^(?:https:\/\/|$)/.test(directory)) return refuse('caServer', 'is no HTTPS URL')
+
+  const binding = `${options.text('acme.eab.kid')}:${options.text('acme.eab.hmacencoded')}`
+  const isBound = binding !== ':'
+  if (isBound && parseBinding(binding) === null) {
+    return refuse('eab', 'needs kid, and hmacEncoded in base64url')
+  }
+  if (isBound) {
+    const remedy =
+      'if the CA accepts a key only once, as Google does, store a new one with `meshctl secret rotate`'
+    options.warn('acme.eab', `binds a new account; ${remedy}`)
+  }
 
   const provider = isDns ? readProvider(first.dnsProvider, env) : null
   if (typeof provider === 'string') return refuse('dnsChallenge.provider', provider)
@@ -184,6 +201,7 @@ export function translateResolvers(
   return {
     acme,
     ...(provider?.[1] && { credential: provider[1] }),
+    ...(isBound && { binding }),
     caFiles: caFiles.filter(Boolean),
     storages,
   }

@@ -4,6 +4,7 @@ import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto'
 import * as z from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import { jwsAlgorithmOf } from '#mesh/identity/key-types.ts'
+import { bindingFormat, type AccountBinding } from '#model/certificates/account-binding.ts'
 import { describeProblem, type CaOrder } from '#model/certificates/order-machine.ts'
 import type { RenewalWindow } from '#model/certificates/renewal-info.ts'
 import { directoryOf, type AcmeSettings } from '#model/edge/acme-settings.ts'
@@ -17,7 +18,10 @@ const directorySchema = z.object({
   newOrder: z.string(),
   renewalInfo: z.string().optional().catch(undefined),
   meta: z
-    .object({ profiles: z.record(z.string(), z.unknown()) })
+    .object({
+      profiles: z.record(z.string(), z.unknown()).optional().catch(undefined),
+      externalAccountRequired: z.boolean().optional(),
+    })
     .optional()
     .catch(undefined),
 })
@@ -64,8 +68,20 @@ export interface AcmeSessionOptions {
   readonly acme: AcmeSettings
   /** The account's private key: P-384, or P-256 from meshd 1.1, as PKCS#8 in PEM. */
   readonly accountKeyPem: string
+  /** The content of the secret `EabSecret`. Null if that is missing or malformed. */
+  readonly binding?: AccountBinding | null
   readonly clock: Clock
   readonly signal: AbortSignal
+}
+
+/** Whether a CA's directory says that it takes only bound accounts. False if it cannot be read. */
+export async function requiresBinding(
+  acme: AcmeSettings,
+  { clock, signal }: Pick<AcmeSessionOptions, 'clock' | 'signal'>,
+): Promise<boolean> {
+  const call = { method: 'GET', url: directoryOf(acme), caPem: acme.CaPem, clock, signal }
+  const response = await callHttp(call).catch(() => null)
+  return directorySchema.safeParse(response?.data).data?.meta?.externalAccountRequired === true
 }
 
 /** The calls of RFC 8555 that an order needs. Each rejects with MeshError `acme/failed`. */
@@ -145,14 +161,15 @@ export class AcmeSession {
   async validate(url: string): Promise<void> {
     const response = await this.#post(url, {})
     // A previous leader's request may have completed the challenge since it was read.
-    if (!problemOf(response).type?.endsWith(':malformed')) this.#accept(response)
+    const isComplete = isProblem(response, 'malformed') && response.status !== 404
+    if (!isComplete) this.#accept(response)
   }
 
   /** Finalizes an order by sending its certificate signing request, in DER. */
   async finalize(url: string, csr: Uint8Array): Promise<void> {
     const response = await this.#post(url, { csr: Buffer.from(csr).toString('base64url') })
     // A previous leader's request may have finalized the order since it was read.
-    if (!problemOf(response).type?.endsWith(':orderNotReady')) this.#accept(response)
+    if (!isProblem(response, 'orderNotReady')) this.#accept(response)
   }
 
   /** Downloads the issued certificate chain, as PEM. */
@@ -176,16 +193,59 @@ export class AcmeSession {
   async #register(): Promise<string> {
     const { Email } = this.#options.acme
     const contact = Email === undefined ? [] : [`mailto:${Email}`]
-    const payload = { termsOfServiceAgreed: true, ...(contact.length > 0 && { contact }) }
-    const { newAccount } = await this.#readDirectory()
-    const response = this.#accept(await this.#sendSigned(newAccount, payload, null))
+    const response = this.#accept((await this.#findBoundAccount()) ?? (await this.#create(contact)))
     const url = response.headers.location
     if (url === undefined) throw orderError('rejected', 'the CA created an account without a URL')
+
     const known = accountSchema.safeParse(response.data).data?.contact ?? []
     if (response.status === 200 && contact.length > 0 && known.join() !== contact.join()) {
-      this.#accept(await this.#sendSigned(url, { contact }, url))
+      const update = await this.#sendSigned(url, { contact }, url)
+      if (!isProblem(update, 'invalidContact')) this.#accept(update)
     }
     return url
+  }
+
+  /** Looks up the account without its binding, because some CAs accept a binding only once. */
+  async #findBoundAccount(): Promise<HttpCallResult | null> {
+    if (this.#options.acme.EabSecret === undefined) return null
+    const { newAccount } = await this.#readDirectory()
+    const response = await this.#sendSigned(newAccount, { onlyReturnExisting: true }, null)
+    return response.status === 200 ? response : null
+  }
+
+  /**
+   * Requests an account. It does without a contact that the CA refuses, as Let's Encrypt refuses
+   * `example.com` although it keeps no address.
+   */
+  async #create(contact: readonly string[]): Promise<HttpCallResult> {
+    const { newAccount } = await this.#readDirectory()
+    const payload = { termsOfServiceAgreed: true, externalAccountBinding: await this.#bind() }
+    const send = (more: object) => this.#sendSigned(newAccount, { ...payload, ...more }, null)
+
+    const response = await send(contact.length > 0 ? { contact } : {})
+    if (!isProblem(response, 'invalidContact')) return response
+    const withoutContact = await send({})
+    return withoutContact.status < 300 ? withoutContact : response
+  }
+
+  /** Signs the account's public key with the key of the binding (§7.3.4), if there is one. */
+  async #bind(): Promise<object | undefined> {
+    const { acme, binding } = this.#options
+    const { newAccount: url, meta } = await this.#readDirectory()
+    if (acme.EabSecret === undefined) {
+      if (meta?.externalAccountRequired !== true) return undefined
+      const hint = 'see `meshctl edge update --acme-eab-secret`'
+      throw orderError('rejected', `the CA requires external account binding; ${hint}`)
+    }
+    if (!binding) {
+      throw orderError('rejected', `the secret ${acme.EabSecret} does not hold ${bindingFormat}`)
+    }
+
+    const { FlattenedSign } = await import('jose/jws/flattened/sign')
+    const jwk = createPublicKey(this.#key).export({ format: 'jwk' })
+    return new FlattenedSign(Buffer.from(JSON.stringify(jwk)))
+      .setProtectedHeader({ alg: 'HS256', kid: binding.keyId, url })
+      .sign(binding.hmacKey)
   }
 
   /** Reads a resource of the CA by POST-as-GET (§6.3). */
@@ -255,7 +315,7 @@ export class AcmeSession {
     }
     if (found.type?.endsWith(':accountDoesNotExist')) this.#accountUrl = null
     const isTransient = status >= 500 || found.type === badNonce
-    throw orderError(isTransient ? 'unavailable' : 'rejected', message, retryAfterMs)
+    throw orderError(isTransient ? 'unavailable' : 'rejected', message, retryAfterMs, status)
   }
 
   /**
@@ -275,6 +335,9 @@ const nonceOf = ({ headers }: HttpCallResult): string | null =>
 
 const problemOf = ({ status, data }: HttpCallResult): z.infer<typeof problem> =>
   (status >= 400 ? problem.safeParse(data).data : undefined) ?? {}
+
+const isProblem = (response: HttpCallResult, type: string): boolean =>
+  problemOf(response).type?.endsWith(`:${type}`) === true
 
 function parse<T>(schema: z.ZodType<T>, { data }: HttpCallResult): T {
   const result = schema.safeParse(data)

@@ -9,6 +9,7 @@ import {
   demandOf,
   type OrderPlan,
 } from '#model/certificates/order-plan.ts'
+import { bindingIn } from '#model/certificates/account-binding.ts'
 import { orderKind } from '#model/certificates/acme-order.ts'
 import type { AcmeSettings } from '#model/edge/acme-settings.ts'
 import { deleteCertificate } from '#model/certificates/certificate.ts'
@@ -126,7 +127,8 @@ class CertificateLoop {
     const { view, clock, log } = this.#deps
     const abort = new AbortController()
     const { signal } = abort
-    const session = new AcmeSession({ acme, accountKeyPem, clock, signal })
+    const binding = bindingIn(catalog, acme.EabSecret)
+    const session = new AcmeSession({ acme, accountKeyPem, binding, clock, signal })
     const renewals = new RenewalPoller(session, {
       catalog: () => view().catalog,
       write: (changes) => this.#write(changes),

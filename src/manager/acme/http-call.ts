@@ -37,12 +37,14 @@ export const orderError = (
   reason: OrderFault['reason'],
   message: string,
   retryAfterMs: number | null = null,
+  status?: number,
 ): MeshError<OrderFault> =>
   new MeshError({
     code: 'acme/failed',
     reason,
     message,
     ...(retryAfterMs !== null && { retryAfterMs }),
+    ...(status !== undefined && { status }),
   })
 
 /**

@@ -8,7 +8,13 @@ import { InvariantError } from '#mesh/base/assert.ts'
 import { errorMessage, isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { failOrder, nextOrderStep, type OrderFault } from '#model/certificates/order-machine.ts'
+import {
+  failOrder,
+  maxPollIntervalMs,
+  mayPass,
+  nextOrderStep,
+  type OrderFault,
+} from '#model/certificates/order-machine.ts'
 import { hashSettings } from '#model/certificates/order-plan.ts'
 import {
   deleteOrder,
@@ -56,10 +62,9 @@ export interface OrderRunDeps extends DriverDeps {
 
 /** How long the CA may take to validate and to issue. */
 const maxPollingMs = 10 * 60_000
-const maxPollIntervalMs = 60_000
 const maxSteps = 200
-/** Failed reads of the order that are tolerated, so that the challenge is not withdrawn at once. */
-const maxFailedPolls = 3
+/** Faults that may pass, after which an attempt goes on. Their waits add up to about half a minute. */
+const maxPassingFaults = 7
 
 /** One attempt at the order for a name. Its methods reject if the catalog cannot be written. */
 export class OrderRun {
@@ -85,7 +90,7 @@ export class OrderRun {
     const { catalog, clock, log, signal } = this.#deps
     const settingsHash = hashSettings(catalog(), acme)
     try {
-      await this.#advance(session, acme, await this.#begin(session, acme, settingsHash))
+      await this.#persist(session, acme, await this.#begin(session, acme, settingsHash))
     } catch (error) {
       signal.throwIfAborted()
       const fault = toOrderFault(error)
@@ -128,6 +133,21 @@ export class OrderRun {
     return Attempt
   }
 
+  /** Advances the order, and takes it up again after a fault that may pass, as a new leader would. */
+  async #persist(session: AcmeSession, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
+    const { clock, signal } = this.#deps
+    for (let faults = 0; ; faults++) {
+      try {
+        return await this.#advance(session, acme, attempt)
+      } catch (error) {
+        signal.throwIfAborted()
+        const fault = toOrderFault(error)
+        if (!mayPass(fault) || faults === maxPassingFaults) throw error
+        await sleep(clock, fault.retryAfterMs ?? backoffMs(faults, 500, 10_000), signal)
+      }
+    }
+  }
+
   async #advance(session: AcmeSession, acme: AcmeSettings, attempt: OrderAttempt): Promise<void> {
     const { clock, signal } = this.#deps
     const { Name } = this.#order
@@ -137,7 +157,8 @@ export class OrderRun {
     let polledMs = 0
 
     for (let steps = 0; steps < maxSteps && polledMs < maxPollingMs; steps++) {
-      const atCa = await this.#read(session, attempt.Url)
+      signal.throwIfAborted()
+      const atCa = await session.readOrder(attempt.Url)
       const step = nextOrderStep(this.#order, atCa, type, hasRequestedValidation)
       switch (step.kind) {
         case 'publish': {
@@ -182,21 +203,6 @@ export class OrderRun {
     }
 
     throw orderError('rejected', 'the CA did not complete the order in time')
-  }
-
-  async #read(session: AcmeSession, url: string): ReturnType<AcmeSession['readOrder']> {
-    const { clock, signal } = this.#deps
-    for (let failures = 0; ; failures++) {
-      signal.throwIfAborted()
-      try {
-        return await session.readOrder(url)
-      } catch (error) {
-        const { reason, retryAfterMs } = toOrderFault(error)
-        const mayRetry = reason === 'unavailable' && retryAfterMs === undefined
-        if (!mayRetry || failures === maxFailedPolls) throw error
-      }
-      await sleep(clock, backoffMs(failures, 500, 4000), signal)
-    }
   }
 
   async #buildChallenge(

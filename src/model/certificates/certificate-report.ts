@@ -9,7 +9,12 @@ import {
   type StoredCertificate,
 } from './certificate.ts'
 import { servedCertificate } from './derive-credentials.ts'
-import { orderableNames, whyNotOrderable, type CertificateDemand } from './order-plan.ts'
+import {
+  isKeptFromStaging,
+  orderableNames,
+  whyNotOrderable,
+  type CertificateDemand,
+} from './order-plan.ts'
 import { plannedRenewalMs } from './renewal-info.ts'
 
 /**
@@ -55,6 +60,9 @@ export interface CertificateReport {
   readonly ChainPem?: string
 }
 
+const stagingReason =
+  'a staging CA replaces no working certificate; see meshctl edge update --acme-directory'
+
 /** Reports every certificate, and every requested name that none matches, sorted by name. */
 export function reportCertificates(
   catalog: CatalogReader,
@@ -69,7 +77,8 @@ export function reportCertificates(
 
   const stored = certificatesOf(catalog).map((certificate): CertificateReport => {
     const names = byCertificate.get(certificate.id) ?? []
-    const OrderedNames = names.filter((name) => orderable.has(name))
+    const isKept = (name: string): boolean => isKeptFromStaging(catalog, name, demand.acme, nowMs)
+    const OrderedNames = names.filter((name) => orderable.has(name) && !isKept(name))
     const orders = OrderedNames.flatMap((name) => orderFor(catalog, name)?.body ?? [])
     const Status = statusOf(certificate.body, names.length > 0, orders.length > 0, nowMs)
     const report = { ...describe(certificate), Status, OrderedNames, ...describeFailure(orders) }
@@ -77,7 +86,7 @@ export function reportCertificates(
     if (OrderedNames.length > 0) {
       return { ...report, RenewAt: formatRfc3339(plannedRenewalMs(catalog, certificate)) }
     }
-    const why = whyNotOrderable(names[0], demand.acme)
+    const why = whyNotOrderable(names[0], demand.acme) ?? (isKept(names[0]) ? stagingReason : null)
     return why === null ? report : { ...report, LastError: `it will not be renewed: ${why}` }
   })
 

@@ -1,6 +1,7 @@
 // The kind `certificate`: a key pair that the edge serves.
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { deleteChange, memoize, newObject, putChange, typedBody } from '../catalog-object.ts'
+import { isStagingDirectory } from '../edge/acme-settings.ts'
 
 /** The catalog kind of the edge's certificates. */
 export const certificateKind = 'certificate'
@@ -100,6 +101,14 @@ const clockSkewMs = 5 * 60_000
 /** Whether `nowMs` is in the certificate's validity period. */
 export const isValidAt = ({ NotBeforeMs, NotAfterMs }: CertifiedKey, nowMs: number): boolean =>
   NotBeforeMs - clockSkewMs <= nowMs && nowMs < NotAfterMs
+
+/** Whether a certificate is from a staging CA. An imported certificate has only its issuer to tell. */
+export const isFromStaging = ({ Directory = '', Issuer }: StoredCertificate): boolean =>
+  isStagingDirectory(Directory) || Issuer.includes('(STAGING)')
+
+/** Whether clients may accept a certificate: it is valid, and not from a staging CA. */
+export const isWorkingAt = (certificate: StoredCertificate, nowMs: number): boolean =>
+  isValidAt(certificate, nowMs) && !isFromStaging(certificate)
 
 /** Returns the time at which two thirds of the lifetime have passed. */
 export const renewalTimeMs = ({ NotBeforeMs, NotAfterMs }: CertifiedKey): number =>

@@ -1,12 +1,18 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ordersOf } from './acme-order.ts'
-import { certificatesFor, certificatesOf, isValidAt, type CertificateView } from './certificate.ts'
+import {
+  certificatesFor,
+  certificatesOf,
+  isValidAt,
+  isWorkingAt,
+  type CertificateView,
+} from './certificate.ts'
 import { edgeKeysOf } from './edge-keys.ts'
 import type { EdgeCertificate, EdgeCredentials, KeyPairPem } from '../edge/credentials.ts'
 
 /**
  * Returns the certificate that the edge serves for a name. A valid one wins over one that is not,
- * even if it matches only by a wildcard.
+ * and over one of a staging CA, even if it matches only by a wildcard.
  */
 export function servedCertificate(
   catalog: CatalogReader,
@@ -14,7 +20,11 @@ export function servedCertificate(
   nowMs: number,
 ): CertificateView | undefined {
   const matching = certificatesFor(catalog, name)
-  return matching.find(({ body }) => isValidAt(body, nowMs)) ?? matching[0]
+  return (
+    matching.find(({ body }) => isWorkingAt(body, nowMs)) ??
+    matching.find(({ body }) => isValidAt(body, nowMs)) ??
+    matching[0]
+  )
 }
 
 /**

@@ -97,7 +97,21 @@ export interface OrderFault {
   readonly reason: 'rejected' | 'unavailable' | 'rate-limited'
   /** How long the CA wants the next attempt to wait, from its Retry-After. */
   readonly retryAfterMs?: number
+  /** The HTTP status of the CA's response. */
+  readonly status?: number
   readonly [fact: string]: unknown
+}
+
+/** Longest wait of an attempt between two requests. For a longer wait, it gives up its place. */
+export const maxPollIntervalMs = 60_000
+
+/**
+ * Whether a fault may pass within seconds, so that the attempt goes on and keeps its challenge. A CA
+ * answers 404 from a replica that lags, and 409 while it validates.
+ */
+export function mayPass({ reason, status, retryAfterMs }: OrderFault): boolean {
+  if (retryAfterMs !== undefined) return retryAfterMs <= maxPollIntervalMs
+  return reason === 'unavailable' || status === 404 || status === 409
 }
 
 const hourMs = 3600 * 1000

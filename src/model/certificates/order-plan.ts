@@ -4,12 +4,19 @@ import { isBackingOff } from './order-machine.ts'
 import { hash32 } from '#mesh/base/hash.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { ordersOf, type AcmeOrder, type OrderView } from './acme-order.ts'
-import { defaultDirectory, directoryOf, type AcmeSettings } from '../edge/acme-settings.ts'
+import {
+  defaultDirectory,
+  directoryOf,
+  isStagingDirectory,
+  type AcmeSettings,
+} from '../edge/acme-settings.ts'
 import {
   certificatesFor,
   certificatesNamed,
   certificatesOf,
+  isFromStaging,
   isValidAt,
+  isWorkingAt,
   wildcardOf,
   type CertificateView,
 } from './certificate.ts'
@@ -51,10 +58,10 @@ export interface OrderPlan {
 /** An own certificate is replaced through ACME this long before it expires. */
 const ownMarginMs = 3600 * 1000
 /**
- * Longest pause of all new orders after one order has hit a rate limit, which may concern the whole
- * account.
+ * Longest wait that is taken for a limit of the whole account, and pauses all new orders. Let's Encrypt
+ * demands 36 s for that limit, and up to hours for those of one domain or one name.
  */
-const rateLimitPauseMs = 60_000
+const maxAccountWaitMs = 60_000
 
 const dnsName =
   /^(?:\*\.)?(?:[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?\.)*[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?$/
@@ -85,13 +92,26 @@ export function orderableNames({ acme, names }: CertificateDemand): string[] {
   return [...orderable].filter((name) => !orderable.has(wildcardOf(name) ?? ''))
 }
 
+/** Whether a name gets no order, because a staging CA would replace its working certificate. */
+export const isKeptFromStaging = (
+  catalog: CatalogReader,
+  name: string,
+  acme: AcmeSettings | null,
+  nowMs: number,
+): boolean =>
+  acme !== null &&
+  isStagingDirectory(directoryOf(acme)) &&
+  certificatesFor(catalog, name).some(({ body }) => isWorkingAt(body, nowMs))
+
 /**
- * Hashes the ACME settings, and the versions of the account and of the DNS credentials, so that a
+ * Hashes the ACME settings, and the versions of the account and of the credentials, so that a
  * change of any of them can be noticed.
  */
 export function hashSettings(catalog: CatalogReader, acme: AcmeSettings): number {
   const secret = dataByName(catalog, 'secret', acme.Dns?.Secret ?? '')
-  return hash32(JSON.stringify([acme, secret?.id, accountVersionOf(catalog)]))
+  const binding = dataByName(catalog, 'secret', acme.EabSecret ?? '')
+  const parts = [acme, secret?.id, accountVersionOf(catalog), ...(binding ? [binding.id] : [])]
+  return hash32(JSON.stringify(parts))
 }
 
 /** Plans the orders and the clean-up. The caller limits how many of the due orders run at once. */
@@ -109,7 +129,11 @@ export function planOrders(
   const needsOrder = (name: string): boolean =>
     orders.get(name)?.body.IsForced === true ||
     !certificatesFor(catalog, name).some((one) => isSufficient(catalog, one, directory, nowMs))
-  const needed = new Set(orderableNames(demand).filter(needsOrder))
+  const needed = new Set(
+    orderableNames(demand).filter(
+      (name) => needsOrder(name) && !isKeptFromStaging(catalog, name, acme, nowMs),
+    ),
+  )
 
   // A failed order waits for its back-off, unless the settings have changed.
   const settingsHash = hashSettings(catalog, acme)
@@ -117,7 +141,7 @@ export function planOrders(
     ({ body: { Failure } }) =>
       Failure?.LimitedBy === directory &&
       isBackingOff(Failure, nowMs) &&
-      nowMs < Failure.AtMs + rateLimitPauseMs,
+      Failure.RetryAtMs - Failure.AtMs <= maxAccountWaitMs,
   )
   const mayRun = (order: AcmeOrder | undefined): boolean => {
     if (isPaused && order?.Attempt === undefined) return false
@@ -136,8 +160,8 @@ export function planOrders(
 }
 
 /**
- * Whether a certificate makes a new order unnecessary. A certificate from another directory is
- * replaced, as after a trial with a staging CA.
+ * Whether a certificate makes a new order unnecessary. After a change of the CA, only the certificates
+ * of a staging CA are replaced before they are due.
  */
 function isSufficient(
   catalog: CatalogReader,
@@ -147,9 +171,8 @@ function isSufficient(
 ): boolean {
   const { body } = certificate
   if (body.Source === 'own') return isValidAt(body, nowMs) && nowMs < body.NotAfterMs - ownMarginMs
-  return (
-    (body.Directory ?? directory) === directory && nowMs < plannedRenewalMs(catalog, certificate)
-  )
+  if (isFromStaging(body) && !isStagingDirectory(directory)) return false
+  return nowMs < plannedRenewalMs(catalog, certificate)
 }
 
 /** Lists the valid certificates that the edge serves and the leader renews. The CA is asked about only these. */

@@ -29,6 +29,11 @@ export interface AcmeSettings {
    * (draft-ietf-acme-profiles). By default, the CA chooses.
    */
   readonly Profile?: string
+  /**
+   * The name of the cluster secret with `KEY_ID:HMAC_KEY`, which binds the account to an account of
+   * the CA's customer (external account binding, RFC 8555 §7.3.4).
+   */
+  readonly EabSecret?: string
 }
 
 /** The provider for DNS-01 challenges. */
@@ -49,6 +54,16 @@ export interface AcmeDnsSettings {
 
 /** Returns the URL of the CA's directory. */
 export const directoryOf = (acme: AcmeSettings): string => acme.Directory ?? defaultDirectory
+
+/**
+ * Whether a directory belongs to a CA for trials, whose certificates no browser trusts. ACME does not
+ * say so, but Let's Encrypt has `staging` in that URL, and Google has `test-api`.
+ */
+export const isStagingDirectory = (url: string): boolean => /staging|\.test-api\./i.test(url)
+
+/** Lists the names of the secrets that the settings use. */
+export const acmeSecretsOf = (acme: AcmeSettings | undefined): string[] =>
+  [acme?.Dns?.Secret, acme?.EabSecret].filter((name) => name !== undefined)
 
 /** Returns the challenge for a name. A wildcard can be validated only through DNS. */
 export function challengeTypeFor(name: string, acme: AcmeSettings): ChallengeType {

@@ -13,7 +13,11 @@ const context = { clock: systemClock, signal: new AbortController().signal }
 let knot: NameServer
 
 before(async () => {
-  knot = await startKnot(host, ['_acme-challenge.alias CNAME delegated', '*.apps CNAME ns'])
+  knot = await startKnot(host, [
+    '_acme-challenge.alias CNAME delegated',
+    '*.apps CNAME ns',
+    '* CNAME home.dynamic.test.',
+  ])
 })
 after(() => knot[Symbol.asyncDispose]())
 

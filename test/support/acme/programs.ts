@@ -54,12 +54,17 @@ export interface Pebble extends Program {
   readonly caFile: string
 }
 
-/** Starts Pebble. It rejects a share of all nonces, and resolves names through `dnsServer`. */
+/**
+ * Starts Pebble. It rejects a share of all nonces, and resolves names through `dnsServer`.
+ *
+ * @param bindings - HMAC keys in base64url, by their ids. With them, it requires external account binding.
+ */
 export async function startPebble(
   host: string,
   dnsServer: string,
   ports = validationPorts,
   rejectedPercent = 50,
+  bindings?: Readonly<Record<string, string>>,
 ): Promise<Pebble> {
   const dir = mkdtempSync(join(tmpdir(), 'meshd-pebble-'))
   const certificate = join(dir, 'cert.pem')
@@ -77,6 +82,7 @@ export async function startPebble(
     privateKey,
     httpPort: ports.http,
     tlsPort: ports.tls,
+    ...(bindings && { externalAccountBindingRequired: true, externalAccountMACKeys: bindings }),
   }
   writeFileSync(join(dir, 'config.json'), JSON.stringify({ pebble }))
   const command = ['pebble', '-config', join(dir, 'config.json'), '-dnsserver', dnsServer]

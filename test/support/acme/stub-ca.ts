@@ -45,8 +45,11 @@ export class StubCa implements AsyncDisposable {
   readonly accounts: KeyObject[] = []
   /** The first path segment of each POST request, such as `finalize`. */
   readonly requests: string[] = []
-  /** Runs before each POST request, and may delay or replace its response. */
-  intercept: (resource: string) => Promise<StubProblem | void> | StubProblem | void = () => {}
+  /** Runs before each POST request, and may delay or replace its response. `payload` is JSON, or empty. */
+  intercept: (
+    resource: string,
+    payload: string,
+  ) => Promise<StubProblem | void> | StubProblem | void = () => {}
   /** Decides a challenge. */
   validate: (order: StubOrder, type: string) => boolean = () => true
   /** The status of an order whose challenge has failed. step-ca leaves it pending. */
@@ -101,21 +104,27 @@ export class StubCa implements AsyncDisposable {
       return send(200, { ...urls, meta: { profiles } })
     }
     this.requests.push(resource)
-    const problem = await this.intercept(resource)
+    const jws = JSON.parse(body) as Jws
+    const payloadText = Buffer.from(jws.payload, 'base64url').toString()
+    const problem = await this.intercept(resource, payloadText)
     if (problem) {
       const headers = problem.retryAfter === undefined ? {} : { 'retry-after': problem.retryAfter }
       return send(problem.status, { type: problemPrefix + problem.type, detail: 'stub' }, headers)
     }
-    const jws = JSON.parse(body) as Jws
     const account = this.#authenticate(jws)
     if (account === null) return send(400, { type: `${problemPrefix}badSignatureAlgorithm` })
-    const payload = JSON.parse(Buffer.from(jws.payload, 'base64url').toString() || '{}') as {
+    const payload = JSON.parse(payloadText || '{}') as {
       identifiers?: { value: string }[]
+      contact?: string[]
       csr?: string
       replaces?: string
       profile?: string
     }
     if (resource === 'newAccount') {
+      // As Let's Encrypt does.
+      if (/@example\.(?:com|net|org)$/.test(String(payload.contact))) {
+        return send(400, { type: `${problemPrefix}invalidContact`, detail: 'stub' })
+      }
       return send(201, {}, { location: `${origin}/account/${account}` })
     }
     if (resource === 'newOrder') {

@@ -105,7 +105,7 @@ export async function previewImport(
     return { Changes: [], Risks: [], Warnings: [] }
   }
 
-  // The DNS provider's secret does not exist yet.
+  // The secrets of ACME do not exist yet.
   const { Acme: _, ...settings } = change
   const node = settings.Containers?.[0]?.Node
   const Engine =

@@ -62,7 +62,7 @@ export function fitImport(facts: ImportFacts, ports?: readonly EntryPointSetting
   const FileSource = fileSourceOf(facts)
   const whole = {
     ...(FileSource && { FileSource }),
-    ...withSecretName(imported),
+    ...withSecretNames(imported),
     ...ofContainers.settings,
     ...ofServices.settings,
     ...(ports && { EntryPoints: ports }),
@@ -144,12 +144,19 @@ export function printWatcherAdvice(
   io.out(`To follow the dynamic files and their certificates, as Traefik did, run: ${command}\n`)
 }
 
-/** Names the DNS provider's secret by its content, because a secret cannot change. */
-function withSecretName({ settings, credential }: ImportPlan): ImportedSettings {
+const secretNameOf = (kind: string, content: string): string =>
+  `acme-${kind}-${digestOf(content).slice(0, 6)}`
+
+/** Names the secrets of ACME by their content, because a secret cannot change. */
+function withSecretNames({ settings, credential, binding }: ImportPlan): ImportedSettings {
   const { Acme } = settings
-  if (Acme?.Dns === undefined || credential === undefined) return settings
-  const Secret = `acme-dns-${digestOf(credential).slice(0, 6)}`
-  return { ...settings, Acme: { ...Acme, Dns: { ...Acme.Dns, Secret } } }
+  if (Acme === undefined) return settings
+  const names = {
+    ...(Acme.Dns &&
+      credential && { Dns: { ...Acme.Dns, Secret: secretNameOf('dns', credential) } }),
+    ...(binding && { EabSecret: secretNameOf('eab', binding) }),
+  }
+  return { ...settings, Acme: { ...Acme, ...names } }
 }
 
 const isExposing = ([label, value]: [string, string]) =>
@@ -243,24 +250,33 @@ async function ensureSecret({ client }: Session, Name: string, content: string):
 }
 
 /**
- * Returns the step that stores the settings, the DNS provider's secret and the certificates. A
+ * Returns the step that stores the settings, the secrets of ACME and the certificates. A
  * refusal leaves none of them. It comes before the edge opens, so that no certificate is ordered again.
  */
 export const storeSettings = (
-  { credential, certificates }: ImportPlan,
+  { credential, binding, certificates }: ImportPlan,
   { Acme, ...others }: ImportedSettings,
 ): Step<ImportContext> => ({
   describe: ["store Traefik's settings and certificates"],
   async apply(context) {
-    const secret = Acme?.Dns?.Secret
-    const isNew = secret && credential && (await ensureSecret(context, secret, credential))
+    const secrets = [
+      { name: Acme?.Dns?.Secret, content: credential },
+      { name: Acme?.EabSecret, content: binding },
+    ]
+    const created: string[] = []
     try {
+      for (const { name, content } of secrets) {
+        if (name && content && (await ensureSecret(context, name, content))) created.push(name)
+      }
+
       // Traefik's ACME settings replace the edge's as a whole.
       const current = await context.client.call('GET /mesh/edge', { query: { brief: true } })
       const Removed = Object.keys(current.Acme ?? {})
       await writeEdge(context, { ...others, ...(Acme && { Acme: { ...Acme, Removed } }) })
     } catch (error) {
-      if (isNew && refusalOf(error)) await context.client.call('DELETE /secrets/{}', secret)
+      if (refusalOf(error)) {
+        for (const name of created) await context.client.call('DELETE /secrets/{}', name)
+      }
       throw error
     }
     await addCertificates(context, certificates)

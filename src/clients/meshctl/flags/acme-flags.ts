@@ -39,6 +39,10 @@ export const acmeOptions = (): Option[] => [
     '--acme-profile <name>',
     "Kind of certificate to order, such as shortlived (default: the CA's choice)",
   ),
+  valueOption(
+    '--acme-eab-secret <name>',
+    'Secret with KEY_ID:HMAC_KEY, for a CA that requires external account binding',
+  ),
   valueOption('--acme-dns <provider>', 'DNS provider: cloudflare, rfc2136, webhook or none'),
   repeatedOption('--acme-dns-opt <key=value>', 'Option of the DNS provider; see below'),
 ]
@@ -55,6 +59,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     Challenge: flags.text('acme-challenge'),
     Dns: flags.text('acme-dns'),
     Profile: flags.text('acme-profile'),
+    EabSecret: flags.text('acme-eab-secret'),
   })
 
   // There is always a directory and a challenge, so `none` must not select those of Let's Encrypt.
@@ -63,7 +68,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
       /^(?:Directory|Challenge)$/.test(name) ? text === '' : isUnset(text),
     )
     .map(([name]) => name)
-  const { Email, Directory, CaPem, Challenge, Dns, Profile } = Object.fromEntries(
+  const { Email, Directory, CaPem, Challenge, Dns, Profile, EabSecret } = Object.fromEntries(
     given.filter(([name]) => !Removed.includes(name)),
   )
   if (Dns === undefined && flags.has('acme-dns-opt')) {
@@ -78,6 +83,7 @@ export async function acmeChangeOf(flags: FlagValues): Promise<Pick<EdgeChange, 
     ...(Challenge && { Challenge: oneOf('--acme-challenge', Challenge, challengeTypes) }),
     ...(Dns && { Dns: dnsOf(Dns, flags.texts('acme-dns-opt') ?? []) }),
     ...(Profile && { Profile }),
+    ...(EabSecret && { EabSecret }),
   }
 
   const Enabled = flags.isOn('acme')

@@ -87,18 +87,25 @@ export function rfc2136Provider(
 
 /**
  * Asks the server which zone holds `fqdn`. An authoritative server names the zone in its SOA
- * record, also if the name does not exist.
+ * record, also if the name does not exist. For a name that a CNAME matches, it may send only that
+ * CNAME, so the parents are asked in turn.
  */
 async function findZone(server: string, fqdn: string, context: DnsCallContext): Promise<string> {
-  const query = dnsPacket.encode({
-    id: randomInt(0x10000),
-    questions: [{ type: 'SOA', name: fqdn }],
-  })
-  const response = dnsPacket.decode(await exchange(server, query, context))
-  const zone = [...(response.answers ?? []), ...(response.authorities ?? [])].find(
-    ({ type, name }) => type === 'SOA' && enclosingNames(fqdn).includes(name.toLowerCase()),
-  )
-  if (zone !== undefined) return zone.name
+  const candidates = enclosingNames(fqdn)
+  for (const name of candidates) {
+    const query = dnsPacket.encode({ id: randomInt(0x10000), questions: [{ type: 'SOA', name }] })
+    const { answers = [], authorities = [] } = dnsPacket.decode(
+      await exchange(server, query, context),
+    )
+    // The SOA beside a CNAME is that of its target.
+    if (answers.some(({ type }) => type === 'CNAME')) continue
+
+    const zone = [...answers, ...authorities].find(
+      (record) => record.type === 'SOA' && candidates.includes(record.name.toLowerCase()),
+    )
+    if (zone === undefined) break
+    return zone.name
+  }
   throw orderError('rejected', `${server} is not authoritative for ${fqdn}`)
 }
 

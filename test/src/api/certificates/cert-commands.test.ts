@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict'
-import { generateKeyPairSync, X509Certificate } from 'node:crypto'
+import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
+import {
+  createRootCa,
+  createSelfSigned,
+  issueTlsCertificate,
+} from '#mesh/identity/certificate-authority.ts'
 import { AcmeCluster } from '#test/support/acme/acme-cluster.ts'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
 import { waitFor } from '#test/support/eventually.ts'
@@ -78,6 +82,33 @@ test('refuses a pair that cannot be served, and accepts one without names as the
     'it is the default',
     () => cluster.credentials?.defaultCertificate.keyPem === nameless.key,
   )
+})
+
+test('a certificate without its issuer does not replace a complete chain', async () => {
+  await using cluster = await AcmeCluster.start()
+  const clusterId = 'a'.repeat(25)
+  const [ca, other] = [createRootCa(clusterId, Date.now()), createRootCa(clusterId, Date.now())]
+  const add = (host: string, chain = '') => {
+    const { key } = selfSigned([])
+    const publicKey = createPublicKey(key).export({ type: 'spki', format: 'der' })
+    const notAfterMs = Date.now() + dayMs
+    const subject = { clusterId, commonName: host, publicKey, hosts: [host], notAfterMs }
+    const leaf = issueTlsCertificate(ca, subject, Date.now())
+    return cluster.meshctl('cert', 'add', fileWith(leaf + chain + key))
+  }
+
+  for (const chain of ['', '', ca.caCertificatePem, ca.caCertificatePem]) {
+    assert.equal((await add('*.a.test', chain)).code, 0)
+  }
+  const before = await cluster.reports()
+  for (const refused of [
+    add('*.a.test'),
+    add('x.a.test'),
+    add('*.a.test', other.caCertificatePem),
+  ]) {
+    assert.match((await refused).err, /lacks the certificate of its issuer[^]*fullchain.pem/)
+  }
+  assert.deepEqual(await cluster.reports(), before)
 })
 
 test('warns of a key that common clients refuse, and lists the type of each key', async () => {

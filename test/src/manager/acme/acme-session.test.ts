@@ -22,7 +22,12 @@ test('gives up after 20 retries of a rejected nonce, and registers at the next c
   await using ca = new StubCa(Date.now)
   const session = open(await ca.listen())
   ca.intercept = () => ({ status: 400, type: 'badNonce' })
-  const fault = { code: 'acme/failed', reason: 'unavailable', message: 'badNonce: stub' }
+  const fault = {
+    code: 'acme/failed',
+    reason: 'unavailable',
+    message: 'badNonce: stub',
+    status: 400,
+  }
   await assert.rejects(session.createOrder('a.test'), { fault })
   assert.equal(ca.count('newAccount'), 21)
   ca.intercept = () => {}

@@ -6,6 +6,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import { keyTypeName } from '#mesh/identity/key-types.ts'
 import { ordersOf } from '#model/certificates/acme-order.ts'
 import { accountKeyOf } from '#model/certificates/edge-keys.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
 import { project } from '#model/kinds.ts'
 import { AcmeCluster, ShiftedClock } from '#test/support/acme/acme-cluster.ts'
 import { dayMs, selfSigned } from '#test/support/acme/key-pairs.ts'
@@ -301,6 +302,70 @@ test('keeps an order through an outage of the CA, and retries rejected nonces', 
   clock.aheadMs = 3600 * 1000
   await cluster.waitFor('a.test', { Status: 'valid' })
   assert.equal(ca.orders.length, 1)
+})
+
+for (const problem of [
+  { status: 404, type: 'malformed' },
+  { status: 409, type: 'conflict' },
+  { status: 503, type: 'rateLimited', retryAfter: '1' },
+]) {
+  test(`one ${problem.status} at each step drops neither the order nor its challenge`, async (t) => {
+    const { ca, cluster } = await setUp(t)
+    const steps = new Set(['order', 'authorization', 'challenge', 'finalize', 'certificate'])
+    ca.intercept = (resource) => (steps.delete(resource) ? problem : undefined)
+    await cluster.route('web', 'a.test')
+    await cluster.waitFor('a.test', { Status: 'valid' })
+    assert.deepEqual([steps.size, ca.orders.length], [0, 1])
+    assert.doesNotMatch(cluster.logged.join(), /cannot get a certificate/)
+  })
+}
+
+test('drops an order that the CA has lost for good', async (t) => {
+  const { ca, cluster, catalog } = await setUp(t)
+  ca.intercept = (it) => (it === 'order' ? { status: 404, type: 'malformed' } : undefined)
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { Status: 'failed' })
+  assert.equal(ordersOf(catalog())[0]?.body.Attempt, undefined)
+})
+
+test("one domain's rate limit delays no other domain, and each name is refused once", async (t) => {
+  const { ca, cluster } = await setUp(t)
+  const limit = { status: 429, type: 'rateLimited', retryAfter: String(202 * 60) }
+  ca.intercept = (_resource, payload) => (payload.includes('limited.test') ? limit : undefined)
+  await cluster.route('many', ...Array.from({ length: 9 }, (_, at) => `n${at}.limited.test`))
+  await cluster.waitFor('n8.limited.test', { Status: 'failed' })
+  await cluster.route('shop', 'www.shop.test')
+  await cluster.waitFor('www.shop.test', { Status: 'valid' })
+  assert.equal(ca.count('newOrder'), 10)
+})
+
+test('a staging CA serves only new names, and its certificates go when the trial ends', async (t) => {
+  const { ca, cluster, catalog } = await setUp(t)
+  const production = storedEdgeSettings(catalog()).Acme
+  await cluster.route('web', 'a.test')
+  const { Fingerprint = '' } = await cluster.waitFor('a.test', { Status: 'valid' })
+
+  await using staging = new StubCa(Date.now)
+  const { Directory, CaPem } = await staging.listen()
+  const Acme = { Directory: Directory.replace('directory', 'staging'), CaPem }
+  await cluster.post('/mesh/edge', { Acme })
+  await cluster.route('new', 'b.test')
+  await cluster.waitFor('b.test', { Status: 'valid' })
+  const renewal = await cluster.meshctl('cert', 'renew', 'a.test')
+  assert.match(renewal.err, /a staging CA replaces no working certificate/)
+
+  await cluster.post('/mesh/edge', { Acme: production })
+  await waitFor('the trial is replaced', () => ca.orders[1]?.status === 'valid')
+  await cluster.waitFor('a.test', { Status: 'valid', Fingerprint })
+  const ordered = [ca, staging].map(({ orders }) => orders.map(({ name }) => name))
+  assert.deepEqual(ordered, [['a.test', 'b.test'], ['b.test']])
+})
+
+test('registers without a contact address that the CA refuses', async (t) => {
+  const { ca, cluster } = await setUp(t, { Email: 'ops@example.com' })
+  await cluster.route('web', 'a.test')
+  await cluster.waitFor('a.test', { Status: 'valid' })
+  assert.equal(ca.count('newAccount'), 2)
 })
 
 test('reports a directory whose certificate is not trusted', async (t) => {

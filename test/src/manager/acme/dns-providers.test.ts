@@ -4,6 +4,7 @@ import { createServer, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
+import type { MeshError } from '#mesh/base/mesh-error.ts'
 import { cloudflareProvider } from '#manager/acme/dns/cloudflare.ts'
 import { webhookProvider } from '#manager/acme/dns/webhook.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
@@ -79,6 +80,30 @@ test('Cloudflare: explains a foreign zone and a wrong token, without the token',
   await assert.rejects(foreign, /access to no zone that holds x.b.test/)
   const refused = cloudflareProvider(url, 'bad-token', context).present(fqdn, 'one')
   await assert.rejects(refused, /status 403: Invalid access token Bearer … \(9109\)/)
+})
+
+test('Cloudflare: looks a zone up once, and sends nothing for five minutes after a 429', async (t) => {
+  const cloudflare = cloudflareDouble(new Map())
+  let calls = 0
+  let nowMs = 0
+  const url = await serve(t, (req, body) =>
+    ++calls === 8 ? failure(429, 971, 'Please wait') : cloudflare(req, body),
+  )
+  const clock = { ...systemClock, nowMs: () => nowMs }
+  const open = () => cloudflareProvider(url, 'good-token', { ...context, clock })
+  await open().present(fqdn, 'one')
+  await open().cleanUp(fqdn, 'one')
+  assert.equal(calls, 7)
+
+  for (const retryAfterMs of [300_000, 150_000]) {
+    const fault = await open()
+      .present(fqdn, 'two')
+      .catch((error: MeshError) => error.fault)
+    assert.partialDeepStrictEqual(fault, { reason: 'rate-limited', retryAfterMs })
+    nowMs += 150_000
+  }
+  assert.equal(calls, 8)
+  await open().present(fqdn, 'two')
 })
 
 test("the webhook gets the requests of Traefik's httpreq provider", async (t) => {

@@ -396,6 +396,7 @@ test('a certificate is reported when its renewal keeps failing, and again when i
     cluster.put('certificate', 'a', {
       Names: ['a.example.com'],
       Source: 'acme',
+      Issuer: 'Test CA',
       Fingerprint: String(NotAfterMs),
       ...validity,
     })

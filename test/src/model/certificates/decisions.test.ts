@@ -91,18 +91,39 @@ describe('the plan of orders', () => {
     assert.deepEqual(dueOn(89.99, catalog, names), names)
   })
 
-  test('replaces the certificates of another directory, after the names that have none', () => {
+  test('replaces the certificates of a staging CA, after the names that have none', () => {
     const catalog = catalogOf({ ...certificate('acme', ['a.test']), Directory: 'https://staging' })
     assert.deepEqual(dueOn(1, catalog, ['a.test', 'b.test']), ['b.test', 'a.test'])
   })
 
-  test('a rate limit pauses all orders for a minute, and its own until another CA is set', () => {
+  test('another CA replaces a certificate when it is due, and a staging CA when it has expired', () => {
+    const ordered = { ...certificate('acme', ['a.test']), Directory: directory }
+    const forced = putOrder('id', null, { Name: 'b.test', IsForced: true })
+    const catalog = apply(catalogOf(ordered, certificate('imported', ['b.test'])), [forced])
+    const other = { Directory: 'https://other' }
+    assert.deepEqual(dueOn(59, catalog, ['a.test'], other), [])
+    assert.deepEqual(dueOn(60, catalog, ['a.test'], other), ['a.test'])
+
+    const staging = { Directory: 'https://acme-staging.test' }
+    assert.deepEqual(dueOn(89.99, catalog, ['a.test', 'b.test'], staging), [])
+    assert.deepEqual(dueOn(90, catalog, ['a.test', 'b.test'], staging), ['a.test', 'b.test'])
+  })
+
+  test("a short rate limit is the account's, and pauses all orders", () => {
+    const limit = fault('rate-limited', { retryAfterMs: 36_000 })
+    const order = failOrder({ Name: 'a.test' }, limit, { nowMs: 0, settingsHash: 1, directory })
+    const catalog = apply(Catalog.empty, [putOrder('id', null, order)])
+    assert.deepEqual(dueOn(0, catalog, ['a.test', 'b.test']), [])
+    assert.deepEqual(dueOn(1, catalog, ['a.test', 'b.test']), ['b.test', 'a.test'])
+  })
+
+  test('a long rate limit holds only its own order, until another CA is set', () => {
     const settingsHash = hashSettings(Catalog.empty, acme)
     const limit = fault('rate-limited', { retryAfterMs: 2 * dayMs })
     const order = failOrder({ Name: 'a.test' }, limit, { nowMs: 0, settingsHash, directory })
     const catalog = apply(Catalog.empty, [putOrder('id', null, order)])
     const names = ['a.test', 'b.test']
-    assert.deepEqual(dueOn(0, catalog, names), [])
+    assert.deepEqual(dueOn(0, catalog, names), ['b.test'])
     assert.deepEqual(dueOn(1, catalog, names, withDns), ['b.test'])
     assert.deepEqual(dueOn(1, catalog, names, { Directory: 'https://other' }), ['b.test', 'a.test'])
   })
@@ -159,6 +180,13 @@ describe("the edge's credentials", () => {
       )
     assert.deepEqual(servedOn(60), ['own a.test: a.test,x.a.test', 'acme *.a.test: *.a.test'])
     assert.deepEqual(servedOn(91), ['acme *.a.test: *.a.test', 'acme a.test: a.test'])
+  })
+
+  test('prefer a working wildcard to the exact name from a staging CA', () => {
+    const trial = { ...certificate('imported', ['x.a.test']), Issuer: "(STAGING) Let's Encrypt" }
+    const catalog = refresh(catalogOf(certificate('acme', ['*.a.test']), trial), 0)
+    const served = deriveCredentials(catalog, dayMs)?.certificates.map(({ chainPem }) => chainPem)
+    assert.deepEqual(served, ['acme *.a.test'])
   })
 
   test('a ticket key is known one period before it encrypts, and one period after', () => {
