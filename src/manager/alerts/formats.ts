@@ -53,14 +53,15 @@ function worstOf({ events }: NotifyMessage): NotifyEvent['severity'] {
 
 /**
  * Escapes `&`, `<` and `>` for Slack. A zero-width space after `@` keeps `@channel` from being a
- * mention in other chats that take this format.
+ * mention in other chats that take this format. A name such as `web@file` is no mention, and stays
+ * as it is, so that it can be copied.
  */
 const escapeSlack = (text: string): string =>
   text
     .replaceAll('&', '&amp;')
     .replaceAll('<', '&lt;')
     .replaceAll('>', '&gt;')
-    .replaceAll('@', '@\u200b')
+    .replaceAll(/(?<![a-z\d])@|@(?=everyone|here)/gi, '@\u200b')
 
 /** The ntfy tag for each severity. A tag that names an emoji is shown as that emoji. */
 const ntfyTags = { error: 'rotating_light', warning: 'warning', info: 'white_check_mark' }

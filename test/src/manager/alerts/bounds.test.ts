@@ -61,6 +61,11 @@ test('Discord shows a name with underscores as it is, and a command as code', ()
   assert.ok(content.startsWith('My\\_shop\\_db \\[a\\](b) `meshctl service ps my_shop_db` '))
 })
 
+test("Slack's format leaves a name with @ as it can be copied", () => {
+  const { body } = render('slack', track(noAlerts, [0], 'see `web@file`, a@everyone'))
+  assert.ok(body.includes('`web@file`') && !body.includes('@everyone'))
+})
+
 test('a text cannot mention a channel, make a link or add a header field', () => {
   const state = track(noAlerts, [0], '<!channel> @all\r\nClick: é')
   assert.doesNotMatch(render('slack', state).body, /[<>]|@all/)
