@@ -57,6 +57,10 @@ export function withRegistryAuth<Spec extends HasTemplate>(
   return { spec: { ...spec, TaskTemplate: { ...task, ContainerSpec } }, warnings: [] }
 }
 
+/** Returns the warning for a request whose empty credentials have removed those of a service. */
+export const clearedAuthWarning = ({ Name }: ServiceSpec): string =>
+  `the stored registry credentials of ${Name} were removed, because you are not logged in to its registry`
+
 const registryOfSpec = ({ TaskTemplate }: HasTemplate): string =>
   registryOfImage(TaskTemplate.ContainerSpec.Image)
 
@@ -73,7 +77,13 @@ export function withAuthOfUpdate<Spec extends HasTemplate>(
   from: string | null,
   old: Pick<Service, 'Spec' | 'PreviousSpec'>,
 ): SpecWithAuth<Spec> {
-  if (headerOf(req) !== '') return withRegistryAuth(spec, registryAuthOf(req))
+  if (headerOf(req) !== '') {
+    const auth = registryAuthOf(req)
+    const isCleared = auth === null && old.Spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth
+    const next = withRegistryAuth(spec, auth)
+    return isCleared ? { ...next, warnings: [clearedAuthWarning(old.Spec)] } : next
+  }
+
   if (from && from !== 'spec' && from !== 'previous-spec') {
     throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
   }

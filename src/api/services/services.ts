@@ -32,7 +32,12 @@ import { queryFlag, requiredVersion, sendJson } from '../server/request-context.
 import { sendList } from '../server/streaming.ts'
 import { checkReleaserDraft } from './releaser-update.ts'
 import { renderService } from './render-service.ts'
-import { registryAuthOf, withAuthOfUpdate, withRegistryAuth } from './registry-auth.ts'
+import {
+  clearedAuthWarning,
+  registryAuthOf,
+  withAuthOfUpdate,
+  withRegistryAuth,
+} from './registry-auth.ts'
 import {
   draftRestart,
   draftRollback,
@@ -264,8 +269,7 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
   const renewed = target === undefined ? current : withRenewedRollbackAuth(current)
   if (!jsonEqual(renewed, body)) await context.write([updateChange(service, renewed)])
   const isCleared = auth === null && !jsonEqual(renewed, body)
-  const warning = `the stored registry credentials of ${body.Spec.Name} were removed, because you are not logged in to its registry`
-  sendJson(request, 200, { Warnings: isCleared ? [warning] : null })
+  sendJson(request, 200, { Warnings: isCleared ? [clearedAuthWarning(body.Spec)] : null })
 }
 
 /**

@@ -48,7 +48,8 @@ export function hostOfImage(image: string): string {
 /** Returns the `host[:port]` of an image's registry. It is equal for all spellings of that registry. */
 export const registryOfImage = (image: string): string => canonicalHost(hostOfImage(image))
 
-function canonicalHost(address: string): string {
+/** Returns the `host[:port]` of a registry that is given by its name or by a URL. */
+export function canonicalHost(address: string): string {
   const [authority = ''] = address
     .trim()
     .toLowerCase()

@@ -12,17 +12,13 @@ export interface LocalImage {
   readonly RepoTags?: readonly string[] | null
   readonly Os: string
   readonly Architecture: string
+  readonly Variant?: string
   readonly RootFS: { readonly Layers?: readonly string[] }
   /** The bytes of the image's files, or with the containerd store the bytes of its blobs. */
   readonly Size: number
   readonly GraphDriver?: { readonly Name: string }
   /** Only the containerd store has it, from Engine 28 on. */
   readonly Descriptor?: object
-  /**
-   * The value of `--platform` that reads this image. Absent if the engine answers with this image
-   * unasked.
-   */
-  readonly selectedPlatform?: string
 }
 
 /** Returns the operating system and the architecture of an image. */
@@ -30,6 +26,13 @@ export const platformOf = ({ Os, Architecture }: LocalImage): ImagePlatform => (
   os: Os,
   architecture: Architecture,
 })
+
+/**
+ * Returns the flags with which `docker save` exports this platform of an image. The containerd store
+ * would look for the engine's own platform, also if it has only pulled another.
+ */
+export const platformFlagsOf = ({ Os, Architecture, Variant, Descriptor }: LocalImage): string[] =>
+  Descriptor ? [`--platform=${[Os, Architecture, Variant].filter(Boolean).join('/')}`] : []
 
 /** Whether an image is for a platform such as `linux/arm64`. A variant, as in `linux/arm/v7`, is ignored. */
 export const isForPlatform = ({ Os, Architecture }: LocalImage, platform: string): boolean =>
@@ -86,7 +89,7 @@ export async function selectPlatform(
       () => null,
     )
     // The engine prints the id of that platform's manifest, by which no command finds the image.
-    if (other !== null) return { ...other, Id: image.Id, selectedPlatform: platform }
+    if (other !== null) return { ...other, Id: image.Id }
   }
   return image
 }

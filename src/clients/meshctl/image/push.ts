@@ -19,7 +19,7 @@ import { exportByPush } from './export-by-push.ts'
 import { isPushFaster } from './export-rules.ts'
 import { LayerProgress } from './layer-progress.ts'
 import { isEngineRemote, runDocker } from './local-docker.ts'
-import { listBuilds, platformOf, type LocalImage } from './local-image.ts'
+import { listBuilds, platformFlagsOf, platformOf, type LocalImage } from './local-image.ts'
 import { TemporaryTag } from './temporary-tag.ts'
 
 /** An image that the cluster has. */
@@ -189,8 +189,8 @@ class BlobUpload implements AsyncDisposable {
    */
   async #exportBySave(present: ReadonlySet<string>) {
     const failure = `cannot export the image ${this.#name}`
-    const { Id, selectedPlatform } = this.#local
-    const flags = selectedPlatform === undefined ? [] : [`--platform=${selectedPlatform}`]
+    const { Id } = this.#local
+    const flags = platformFlagsOf(this.#local)
     const call = { args: ['image', 'save', ...flags, Id], failure, signal: this.#scope.signal }
     const archive = await runDocker(this.#session.io, call, async (output) =>
       unpackArchive(output, this.#scope.makeFolder(), present),

@@ -4,7 +4,7 @@ import { positionOf } from '../../compose/schema/shape.ts'
 import { lowestPortOf, missingPortsOf } from '../../compose/stack/route-labels.ts'
 import type { Stack, StackService } from '../../compose/stack/stack.ts'
 import type { Diagnostics } from '../../compose/syntax/diagnostics.ts'
-import { registryLogin } from '../rollout/image-pin.ts'
+import { registryLogin } from '../rollout/registry-login.ts'
 import type { Session } from '../session/session.ts'
 
 /**

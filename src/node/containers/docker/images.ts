@@ -284,6 +284,8 @@ const permanentErrors = [
   /manifest unknown|name unknown|manifest for .* not found|not found: |HTTP 40[134] response/i,
   // The containerd store.
   /: not found$|: 403 Forbidden/,
+  // From Engine 29 on, it passes on only the registry's message, without its code.
+  /error from registry: .*(?:authentication required|not authorized|forbidden|incorrect username|token has expired|name not known)/i,
 ]
 
 const isPermanent = (reason: string): boolean => permanentErrors.some((each) => each.test(reason))

@@ -97,6 +97,10 @@ test('empty credentials clear the stored ones, and a missing or empty header kee
     assert.deepEqual(await write(server, 'ours.test/b:3', { header: '' }), [auth, ''])
     assert.deepEqual(await write(server, 'ours.test/b:3', { header: encode(empty) }), [
       undefined,
+      'the stored registry credentials of web were removed, because you are not logged in to its registry',
+    ])
+    assert.deepEqual(await write(server, 'ours.test/b:4', { header: encode(empty) }), [
+      undefined,
       '',
     ])
   }

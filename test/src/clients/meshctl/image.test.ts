@@ -1,6 +1,6 @@
 // `image push` and `stack deploy --build`, with a script in place of `docker`.
 import assert from 'node:assert/strict'
-import { readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { listBuilds } from '#clients/meshctl/image/local-image.ts'
@@ -92,7 +92,8 @@ test("of an image with several platforms, a push takes the nodes' platform", asy
   await using cluster = await startImageCluster()
   const pathOf = (file: string) => join(cluster.root, 'bin', file)
   await holdImage(cluster, testImage(['for the nodes']), 'classic')
-  renameSync(pathOf('inspect.json'), pathOf('selected.json'))
+  const held = readFileSync(pathOf('inspect.json'), 'utf8')
+  writeFileSync(pathOf('selected.json'), held.replace('{', '{"Descriptor":{},'))
   const Id = blobOf(Buffer.from('index')).Digest
   const ofLaptop = { Id, Os: 'linux', Architecture: 'arm64', RootFS: {}, Descriptor: {} }
   writeFileSync(pathOf('inspect.json'), JSON.stringify([ofLaptop]))
@@ -100,6 +101,16 @@ test("of an image with several platforms, a push takes the nodes' platform", asy
   await succeeded(run(cluster, 'image', 'push', 'app'))
   assert.equal(argumentsOf(cluster).at(-1), `image save --platform=linux/amd64 ${Id}`)
   assert.match((await run(cluster, 'image', 'ls')).out, /^app:latest .* linux\/amd64 /m)
+})
+
+test("an image that was pulled only for the nodes' platform is exported with that platform", async () => {
+  await using cluster = await startImageCluster()
+  const path = join(cluster.root, 'bin', 'inspect.json')
+  await holdImage(cluster, testImage(['pulled']), 'classic')
+  writeFileSync(path, readFileSync(path, 'utf8').replace('{', '{"Descriptor":{},"Variant":"v2",'))
+
+  await succeeded(run(cluster, 'image', 'push', 'app'))
+  assert.match(argumentsOf(cluster).at(-1) ?? '', /^image save --platform=linux\/amd64\/v2 /)
 })
 
 test('the earlier builds of an image include those that a node has pulled', async () => {

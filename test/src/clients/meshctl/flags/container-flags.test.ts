@@ -4,7 +4,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { ServiceSpec } from '#model/docker.ts'
-import { registryLogin, registryOf } from '#clients/meshctl/rollout/image-pin.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
+import { registryLogin, registryOf } from '#clients/meshctl/rollout/registry-login.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { RecordedApi } from '#test/support/recorded-api.ts'
 
@@ -110,4 +111,29 @@ test("finds the credentials of docker login by the image's registry", (t) => {
     serveraddress: 'r.example:5000',
   })
   assert.equal(registryLogin('other.example/app', io), null)
+})
+
+test('finds a login in each form that Docker reads', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'meshctl-login-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const userOf = (auths: object | null, variable = '', image = 'r.test/app'): unknown => {
+    writeFileSync(join(dir, 'config.json'), JSON.stringify({ auths }))
+    const env = { DOCKER_CONFIG: dir, DOCKER_AUTH_CONFIG: variable }
+    const login = registryLogin(image, { env, err: () => {} })
+    return login && parseJsonObject(Buffer.from(login, 'base64url').toString())?.['username']
+  }
+  const file = { auth: btoa('file:secret') }
+  const job = JSON.stringify({ auths: { 'r.test': { auth: btoa('job:secret') } } })
+
+  assert.equal(userOf({ 'r.test': file }, job), 'job')
+  assert.equal(userOf({ 'other.test': file }, job, 'other.test/app'), 'file')
+  assert.equal(userOf({ 'r.test': { username: 'plain', password: 'secret' } }), 'plain')
+  assert.equal(userOf({ 'https://r.test/v2/': file }), 'file')
+  assert.equal(
+    userOf({ 'https://index.docker.io/v1/': file }, '', 'index.docker.io/me/app'),
+    'file',
+  )
+  assert.equal(userOf({ 'r.test:5000': file, 'r.test': {} }), null)
+  assert.equal(userOf({ 'r.test': file }, '{"auths'), 'file')
+  assert.equal(userOf(null, '{"auths'), undefined, 'a damaged variable clears no stored login')
 })

@@ -146,6 +146,9 @@ test('classifies pull errors as permanent or retryable', async (t) => {
     ['could not fetch content descriptor sha256:1 from remote: not found', false],
     ['failed to resolve reference "r/app:1": failed to do request: connection refused', true],
     ['unexpected status from HEAD request to http://r/v2/app: 429 Too Many Requests', true],
+    ['error from registry: authentication required', false],
+    ['error from registry: access forbidden', false],
+    ['error from registry: You have reached your unauthenticated pull rate limit.', true],
     ['received unexpected HTTP status: 503 Service Unavailable', true],
   ] as const
   for (const [at, [error, expected]] of cases.entries()) {
