@@ -10,7 +10,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { hasRepository, probeTargets } from '#node/backup/probe-targets.ts'
+import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, throughManagers, toRepository } from '#node/backup/repository.ts'
 import type { Repository } from '#node/backup/repository.ts'
@@ -88,7 +88,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   return {
     openFolder,
     openRepository: (access, signal) => open(toRepository(access, streams), signal),
-    probeRepository: (access, signal) => hasRepository(toRepository(access, streams), signal),
+    probeRepository: (access, signal) => probeRepository(toRepository(access, streams), signal),
     listFolders: (access, signal) => listFolders(toRepository(access, streams), signal),
     probeTargets: () => probeTargets(catalog(), streams, clock),
     [Symbol.asyncDispose]: () => scope.disposeAsync(),

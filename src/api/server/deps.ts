@@ -97,8 +97,8 @@ export interface ApiDeps extends UsageSources {
   readonly recentDisruptions: (periodMs: number) => readonly Disruption[]
   /** Returns the driver for a backup repository. `signal` interrupts its calls. */
   readonly openRepository: (access: RepositoryAccess, signal: AbortSignal) => Restic
-  /** Returns whether a repository exists. It asks through rclone, as the backups of workers do. */
-  readonly probeRepository: (access: RepositoryAccess, signal: AbortSignal) => Promise<boolean>
+  /** Checks that a repository can be read and written through rclone, as the backups of workers are. */
+  readonly probeRepository: (access: RepositoryAccess, signal: AbortSignal) => Promise<void>
   /** Lists the folders of a target. `Repository` is empty. */
   readonly listFolders: (access: RepositoryAccess, signal: AbortSignal) => Promise<string[]>
   /** Tries the backup targets from this node, and returns the problems. */

@@ -1,4 +1,4 @@
-// Tries the backup targets from this manager, for the doctor.
+// Tries the backup targets from this manager, for the doctor and before a target is stored.
 
 import type { Clock } from '#mesh/base/clock.ts'
 import { isFault } from '#mesh/base/mesh-error.ts'
@@ -13,7 +13,7 @@ import { toNodeError } from '#model/node-errors.ts'
 import type { NodeStreams } from '../streams/node-streams.ts'
 import { repositoryPassword, toRepository, type Repository } from './repository.ts'
 import { Restic } from './restic.ts'
-import { checkTarget, openTargetSession } from './target-session.ts'
+import { checkTarget, checkWrites, openTargetSession } from './target-session.ts'
 
 /** Time limit for probing all targets. A node's whole observation may take 10 s. */
 const probeTimeoutMs = 8000
@@ -71,4 +71,18 @@ export async function hasRepository(repository: Repository, signal: AbortSignal)
     if (!isFault(error, 'backup/program-missing')) throw error
     return await new Restic(repository, { signal }).exists()
   }
+}
+
+/**
+ * Tries the requests of a worker's backup. Without rclone it tries only to read, because a cluster
+ * that has no workers needs no rclone.
+ *
+ * @throws MeshError if the target cannot be used.
+ */
+export async function probeRepository(repository: Repository, signal: AbortSignal): Promise<void> {
+  await hasRepository(repository, signal)
+  if (repository.isReadOnly) return
+  await checkWrites(repository, signal).catch((error: unknown) => {
+    if (!isFault(error, 'backup/program-missing')) throw error
+  })
 }

@@ -170,14 +170,17 @@ export const repositoryPassword = (targetPassword: string, name: string): string
  * @throws MeshError `backup/failed` if the server does not respond, or `backup/program-missing`.
  */
 export async function scanHostKeys({ host, port }: SftpAddress): Promise<string[]> {
-  const args = ['-T', '15', '-p', String(port), host]
+  // AppArmor's profile for ssh-keyscan lets it write to pipes, but not to the sockets that Node gives it.
+  const throughPipes = '{ { "$@" | cat >&3; } 2>&1 | cat >&2; } 3>&1'
+  const command = [await requireOpenSsh('ssh-keyscan'), '-T', '15', '-p', String(port), host]
   const limits = { timeoutMs: 30_000, maxOutputBytes: 65_536 }
-  const { output } = await runProgram(await requireOpenSsh('ssh-keyscan'), args, limits)
+  const { output, errors } = await runProgram('sh', ['-c', throughPipes, 'sh', ...command], limits)
   const keys = hostKeysIn(String(output))
   if (keys.length > 0) return keys
-  throw backupFault(
-    `no SSH server responds on ${host}, port ${port} with an RSA, ECDSA or Ed25519 key`,
-  )
+
+  const problem = `no SSH server responds on ${host}, port ${port} with an RSA, ECDSA or Ed25519 key`
+  const said = /^[^#\s].{0,200}/m.exec(errors)?.[0]
+  throw backupFault(said === undefined ? problem : `${problem}; ssh-keyscan says: ${said}`)
 }
 
 /**

@@ -1,6 +1,7 @@
 // A manager's HTTP/2 session with one repository of a target, in restic's REST protocol. The server is
 // rclone: on this node for S3 and SFTP, and otherwise on the target's node.
 
+import { randomBytes } from 'node:crypto'
 import { connect, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2'
 import type { Http2Session, IncomingHttpHeaders, OutgoingHttpHeaders } from 'node:http2'
 import { userInfo } from 'node:os'
@@ -124,7 +125,7 @@ export class TargetSession implements AsyncDisposable {
   }
 
   /** Sends a request without a body, and resolves with its status. That is 0 if there is no response. */
-  async statusOf(method: 'HEAD' | 'DELETE', path: string): Promise<number> {
+  async statusOf(method: 'HEAD' | 'GET' | 'DELETE', path: string): Promise<number> {
     return this.#session.destroyed ? 0 : responseStatus(this.request(method, path).resume())
   }
 
@@ -135,8 +136,35 @@ export class TargetSession implements AsyncDisposable {
    *   The session is then unusable.
    */
   async list(type: string, signal: AbortSignal): Promise<FileNames> {
+    return this.#explained(signal, () => readNames(this.request('GET', `/${type}/`)))
+  }
+
+  /**
+   * Writes, reads and deletes a file among the locks, as each backup does. Its name is no id, so restic
+   * ignores it.
+   *
+   * @throws MeshError `backup/failed` or `backup/interrupted`. The session is then unusable.
+   */
+  async tryLock(signal: AbortSignal): Promise<void> {
+    const name = `check-${randomBytes(8).toString('hex')}`
+    const path = `/locks/${name}`
+    const write = () => this.request('POST', path, { 'content-length': name.length }).end(name)
+
+    await this.#explained(signal, async () => {
+      const written = await responseStatus(write().resume())
+      const read = written === 200 ? await this.statusOf('GET', path) : 0
+      // A write that has failed may have left the file.
+      const deleted = await this.statusOf('DELETE', path)
+      for (const [action, status] of Object.entries({ write: written, read, delete: deleted })) {
+        if (status !== 200) throw new Error(`cannot ${action} a lock: status ${status}`)
+      }
+    })
+  }
+
+  /** Runs requests. If they fail, it ends the server, whose error says more than a status. */
+  async #explained<T>(signal: AbortSignal, requests: () => Promise<T>): Promise<T> {
     try {
-      return await untilAborted(signal, () => readNames(this.request('GET', `/${type}/`)))
+      return await untilAborted(signal, requests)
     } catch (error) {
       const output = await this.#endServer()
       if (output !== '') {
@@ -305,6 +333,24 @@ export async function checkTarget(
   }
 }
 
+/**
+ * Tries what a worker's backup does first: it takes a lock through rclone.
+ *
+ * @throws MeshError `backup/program-missing`, `backup/failed` or `backup/interrupted`.
+ */
+export async function checkWrites(repository: Repository, signal: AbortSignal): Promise<void> {
+  const attempt = async (): Promise<void> => {
+    await using session = await openTargetSession(repository, 'read', signal)
+    await session.tryLock(signal)
+  }
+
+  // A server that asks for `Content-MD5` gets it in the next session.
+  const knownCount = digestUrls.size
+  await attempt().catch((error: unknown) =>
+    digestUrls.size > knownCount ? attempt() : Promise.reject(error),
+  )
+}
+
 interface RcloneRemote {
   readonly remote: string
   /**
@@ -322,14 +368,16 @@ async function prepareRclone(
   repository: Repository,
   scope: AsyncDisposableStack,
 ) {
-  const { path: rclone } = await requireProgram(address.kind === 's3' ? 'rclone' : 'rclone-sftp')
+  const { path: rclone, version } = await requireProgram(
+    address.kind === 's3' ? 'rclone' : 'rclone-sftp',
+  )
   const {
     remote,
     flags,
     env,
     read = [],
   } = await (address.kind === 's3'
-    ? s3Remote(address, repository, scope)
+    ? s3Remote(address, repository, version, scope)
     : sftpRemote(address, repository, scope))
   const options = {
     env: { ...inheritedVariables(), ...env, HOME: '/nonexistent' },
@@ -362,9 +410,16 @@ const digestUrls = new Set<string>()
 const needsDigest = ({ url }: S3Address): boolean =>
   digestUrls.has(url) || /\.amazonaws\.com(?:\.cn)?$/.test(new URL(url).hostname)
 
+/**
+ * The variables that keep rclone 1.60 from asking for an upload by its version id. Cloudflare R2 returns
+ * such an id but refuses it, and so does a bucket with versions if the key may not use them.
+ */
+const withoutVersionIds = { RCLONE_S3_NO_HEAD: 'true', RCLONE_CACHE_OBJECTS: 'false' }
+
 async function s3Remote(
   address: S3Address,
   { name, secret }: Repository,
+  rcloneVersion: string,
   files: AsyncDisposableStack,
 ): Promise<RcloneRemote> {
   const read = await caFilesOf(secret, files)
@@ -386,7 +441,11 @@ async function s3Remote(
       ...read.map((path) => `--ca-cert=${path}`),
     ],
     read,
-    env: { ...env, RCLONE_S3_NO_CHECK_BUCKET: 'true' },
+    env: {
+      ...env,
+      RCLONE_S3_NO_CHECK_BUCKET: 'true',
+      ...(rcloneVersion.startsWith('1.60.') && withoutVersionIds),
+    },
   }
 }
 

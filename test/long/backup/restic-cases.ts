@@ -20,7 +20,7 @@ import { parseTargetAddress } from '#model/backup/address.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetsOf, type BackupTarget } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
-import { probeTargets } from '#node/backup/probe-targets.ts'
+import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
 import { toRepository, type Repository } from '#node/backup/repository.ts'
@@ -31,7 +31,11 @@ import { listFolders, openTargetSession, responseOf } from '#node/backup/target-
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
-import { startS3Server, startSftpServer } from '#test/support/backup/target-servers.ts'
+import {
+  startR2Server,
+  startS3Server,
+  startSftpServer,
+} from '#test/support/backup/target-servers.ts'
 import type { TargetServer } from '#test/support/backup/target-servers.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
@@ -376,7 +380,7 @@ export function testManager(): void {
 /** Declares the tests of a worker's restic, and of the rclone between it and the target. */
 export function testWorker({ servesSftp = true } = {}): void {
   test('S3: it adds and reads, and learns why the target refuses the manager', async () => {
-    await using server = await startS3Server()
+    await using server = await startR2Server()
     await using setup = await startProxy(server)
     await assertWorkerOnlyAdds(setup)
     assert.match(await setup.probe(), /does not have its repository cluster/)
@@ -385,6 +389,25 @@ export function testWorker({ servesSftp = true } = {}): void {
     setup.setTarget({}, 'test-id:wrong')
     assert.match(await setup.probe(), /cannot be reached: .*(signature|denied|forbidden)/i)
     await assert.rejects(setup.worker.prepare(), /n1: .*(signature|denied|forbidden)/i)
+  })
+
+  test('S3: the check of a new target leaves no file, and refuses a key that cannot lock', async () => {
+    await using server = await startR2Server()
+    const repository = { ...names, address: server.address, secret: server.secret }
+    const { signal } = new AbortController()
+    await probeRepository(repository, signal)
+    const entries = await readdir(server.dir, { recursive: true, withFileTypes: true })
+    assert.equal(entries.filter((entry) => entry.isFile()).length, 0)
+
+    for (const method of ['DELETE', 'PUT']) {
+      server.denied.add(method)
+      await assert.rejects(probeRepository(repository, signal), /AccessDenied/)
+    }
+    await probeRepository({ ...repository, isReadOnly: true }, signal)
+
+    // The file that could not be deleted is no lock for restic.
+    server.denied.clear()
+    await assertRoundTrip(repository)
   })
 
   test('S3: a server that asks for Content-MD5 gets it in the next session', async () => {
@@ -422,6 +445,8 @@ export function testWorker({ servesSftp = true } = {}): void {
       return await assert.rejects(setup.worker.prepare(), /too old.*install rclone 1\.60/)
     }
     await assertWorkerOnlyAdds(setup)
+    await probeRepository(setup.direct('cluster'), new AbortController().signal)
+    await new Restic(setup.direct('cluster')).ensure()
     setup.setTarget({ HostKeys: (await hostKeysOf(other)).join('\n') })
     await assert.rejects(setup.worker.prepare(), /key mismatch/)
   })

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdir, mkdtemp, readFile, rm } from 'node:fs/promises'
+import { createServer as createHttpServer, request } from 'node:http'
 import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -54,6 +55,39 @@ export async function startS3Server(options: TargetServerOptions = {}): Promise<
   const { match: url, stop } = await serve(command, /https?:\/\/[\d.]+:\d+/, root)
   const secret = `AWS_ACCESS_KEY_ID=test-id\nAWS_SECRET_ACCESS_KEY=test-secret\n${ca}`
   return { address: `s3:${url}/backups`, secret, dir, [Symbol.asyncDispose]: stop }
+}
+
+/**
+ * Starts an S3 server that answers as Cloudflare R2 does: an upload gets a version id, and a request
+ * for a version gets 501. It answers 403 to the methods in `denied`, as for a key with few permissions.
+ */
+export async function startR2Server(): Promise<TargetServer & { readonly denied: Set<string> }> {
+  const s3 = await startS3Server()
+  const { port } = new URL(s3.address.slice('s3:'.length))
+  const denied = new Set<string>()
+  const front = createHttpServer((req, res) => {
+    const { method = '', url: path = '', headers } = req
+    const refuse = (status: number, code: string): void =>
+      void res
+        .writeHead(status)
+        .end(`<Error><Code>${code}</Code><Message>${code}</Message></Error>`)
+    if (path.includes('versionId=')) return refuse(501, 'NotImplemented')
+    if (denied.has(method)) return refuse(403, 'AccessDenied')
+
+    const version = method === 'PUT' || method === 'POST' ? { 'x-amz-version-id': '7e5f' } : {}
+    const upstream = request({ host: '127.0.0.1', port, method, path, headers }, (answer) =>
+      answer.pipe(res.writeHead(answer.statusCode ?? 502, { ...answer.headers, ...version })),
+    )
+    req.pipe(upstream.on('error', () => res.destroy()))
+  })
+  await once(front.listen(0, '127.0.0.1'), 'listening')
+
+  const address = `s3:http://127.0.0.1:${(front.address() as AddressInfo).port}/backups`
+  const stop = async (): Promise<void> => {
+    front.close().closeAllConnections()
+    await s3[Symbol.asyncDispose]()
+  }
+  return { ...s3, address, denied, [Symbol.asyncDispose]: stop }
 }
 
 /** Writes `server.pem` and `server.key` for an IP address, and returns the certificate of their new CA. */
