@@ -28,6 +28,7 @@ describe('meshd from a git URL', () => {
   const asUser = (script: string): string[] => [
     `--chdir=${dir}/home`,
     `HOME=${dir}/home`,
+    `TMPDIR=${dir}`,
     `XDG_CACHE_HOME=${dir}/home/.cache`,
     `PATH=${dir}/prefix/bin:${nodeDir}:${process.env['PATH']?.replaceAll(productRoot, '/nonexistent')}`,
     `npm_config_prefix=${dir}/prefix`,
@@ -41,10 +42,17 @@ describe('meshd from a git URL', () => {
   /** Starts `meshd dev`, and uses it through the commands that it prints. */
   async function assertDevWorks(meshd: string): Promise<void> {
     await using scope = new AsyncDisposableStack()
-    const dev = spawn('env', asUser(`exec ${meshd} dev`), { detached: true })
+    // The end of the PID namespace ends all processes, also those behind npx.
+    const dev = spawn('unshare', [
+      '--pid',
+      '--kill-child',
+      '--mount-proc',
+      'env',
+      ...asUser(`exec ${meshd} dev`),
+    ])
     const closed = once(dev, 'close')
     scope.defer(async () => {
-      if (dev.exitCode === null) process.kill(-(dev.pid ?? assert.fail()), 'SIGINT')
+      dev.kill('SIGKILL')
       await closed
     })
     let output = ''
@@ -79,7 +87,10 @@ describe('meshd from a git URL', () => {
   after(() => rmSync(dir, { recursive: true, force: true }))
 
   test('npx runs a cluster with a service, a published port and the dashboard', async () => {
-    assert.ok((await run(`${online} npx --yes ${url} --version`)).includes(productVersion))
+    // The install scripts of the dependencies are not needed. The global install runs them.
+    assert.ok(
+      (await run(`${online} npx --yes --ignore-scripts ${url} --version`)).includes(productVersion),
+    )
     await assertDevWorks(`npx --yes ${url}`)
   })
 
