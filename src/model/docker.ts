@@ -5,7 +5,7 @@
 // Durations are nanoseconds and sizes are bytes. All field names and values are part of the API or
 // of the stored format. "Extension" marks a field that Docker does not have.
 import type { JsonObject } from '#mesh/base/json.ts'
-import type { ContainerSpec, Driver } from './container-spec.ts'
+import type { ContainerSpec, Driver, Mount } from './container-spec.ts'
 
 export type { ContainerSpec, JsonObject }
 
@@ -255,6 +255,10 @@ export interface Task {
    * mount, as its node first reported them.
    */
   readonly ImageVolumes?: readonly string[]
+  /** Extension: a container with `ImageVolumes` must not start until the leader has seen them. */
+  readonly ReportsImageVolumes?: boolean
+  /** Extension: the kept volumes that take the place of its anonymous volumes. */
+  readonly AnonymousVolumes?: readonly Mount[]
   /**
    * Extension: the end of the restart delay. The task stays in desired state `ready` until then.
    */
@@ -401,6 +405,8 @@ export interface IngressPortRange {
 export interface Service {
   readonly Spec: ServiceSpec
   readonly PreviousSpec?: ServiceSpec
+  /** Extension: the paths of the anonymous volumes that are kept. They outlast updates and rollbacks. */
+  readonly KeptPaths?: readonly KeptPath[]
   readonly Endpoint: {
     readonly Spec?: EndpointSpec
     /** The effective ports, with dynamic published ports allocated. */
@@ -761,4 +767,11 @@ export interface HostModePort {
   readonly targetPort: number
   /** The port on the node. 0 asks for any free port. */
   readonly publishedPort: number
+}
+
+/** The path of a kept anonymous volume in a service's containers. */
+export interface KeptPath {
+  readonly Path: string
+  /** An image declares it. Otherwise it counts only while the spec has an anonymous mount there. */
+  readonly IsOfImage?: true
 }

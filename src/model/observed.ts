@@ -269,6 +269,8 @@ export interface VolumeRecord {
   readonly device?: string
   /** What is at the path of a kept folder, unless that is a folder. */
   readonly pathKind?: 'file' | 'missing'
+  /** Stands for its driver and options; see `optionsKeyOf`. Absent for a plain volume. */
+  readonly optionsKey?: number
   /** meshd cannot read the engine's data root. There is no marker, and data is assumed. */
   readonly isOpaque?: true
   /** The folders beside `_data` that a move or a restore has set aside, the latest first. */

@@ -15,6 +15,7 @@ import { stoppedLabel } from './labels/service-labels.ts'
 import { addressClaims } from './network.ts'
 import { modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
+import { effectiveSpecOf, losesDefault } from './volumes/anonymous.ts'
 
 /** The label that names the stack of a service, container, network, volume, secret or config. */
 export const namespaceLabel = 'com.docker.stack.namespace'
@@ -75,10 +76,11 @@ function buildServiceView(object: StoredObject): ServiceView {
     name: body.Spec.Name,
     labels,
     mode: mesh.isStopped ? { kind: 'replicated', replicas: 0 } : modeView(body.Spec.Mode),
-    template: taskSpecView(body.Spec.TaskTemplate, body.Endpoint.Ports),
+    template: taskSpecView(effectiveSpecOf(body).TaskTemplate, body.Endpoint.Ports),
     specVersion: body.SpecVersion.Index,
     updateVersion: body.Amendment?.SinceVersion ?? body.SpecVersion.Index,
-    rollout: mesh.traffic.canary === null ? rollout : asCanary(rollout, body),
+    rollout:
+      mesh.traffic.canary === null ? withoutSiteDefaults(rollout, body) : asCanary(rollout, body),
     updateStatus: body.UpdateStatus ?? null,
     ports: (body.Endpoint.Ports ?? []).map(portView),
     mesh,
@@ -169,6 +171,17 @@ export function servingById(catalog: CatalogReader, id: string): ServiceView | u
 /** Whether the service got its current spec from a rollback. */
 export const isRollback = ({ UpdateStatus: status }: Service): boolean =>
   status?.State.startsWith('rollback_') === true
+
+/** Withdraws the defaults of a site without data from a service that keeps an anonymous volume. */
+function withoutSiteDefaults(rollout: RolloutView, body: Service): RolloutView {
+  if (body.KeptPaths === undefined) return rollout
+  const pauses = rollout.failureAction === 'rollback' && losesDefault(body, 'rollback')
+  return {
+    ...rollout,
+    ...(losesDefault(body, 'start-first') && { order: 'stop-first' }),
+    ...(pauses && { failureAction: 'pause' }),
+  }
+}
 
 /**
  * Adjusts the update settings for a service with a canary. A canary runs beside the old tasks, and

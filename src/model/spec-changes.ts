@@ -5,6 +5,7 @@ import { inSwarmForm } from './formats/swarm-spec-form.ts'
 import { defaultUpdateConfig, withTaskDefaults } from './task-spec.ts'
 import { formatDuration } from './formats/units.ts'
 import { deployLabel, imageLabel } from './service.ts'
+import { deployNoteLabels } from './deploy-notes.ts'
 
 /** One field that differs. */
 export interface SpecChange {
@@ -223,7 +224,7 @@ function fieldsOf(spec: ServiceSpec): Map<string, FieldValue> {
   const fields = new Map<string, FieldValue>()
   flatten(normalized, '', fields)
   // The mark of a deploy is no setting, and never counts as a change.
-  fields.delete(`Labels.${deployLabel}`)
+  for (const label of [deployLabel, ...deployNoteLabels]) fields.delete(`Labels.${label}`)
 
   // Flattening drops zeros, but in these fields 0 has a meaning.
   for (const name of ['SwapBytes', 'MemorySwappiness'] as const) {

@@ -21,6 +21,7 @@ import { withoutPrivileges, type ContainerOptions } from './labels/container-opt
 import { parseMeshLabels } from './labels/mesh-labels.ts'
 import { defaultUpdateDeadlineMs } from './labels/service-labels.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
+import { effectiveTaskSpecOf } from './volumes/anonymous.ts'
 
 /** A task of the catalog, with defaults filled in. */
 export interface TaskView extends ObjectVersion {
@@ -64,7 +65,10 @@ const unprivileged = memoize(withoutPrivileges)
 const specWithoutPorts = memoize((spec: TaskSpec) => taskSpecView(spec))
 const noSpec = taskSpecView(undefined)
 
-function specOf({ Spec, HostPorts = [] }: Partial<Task>): TaskSpecView {
+function specOf({ Spec, HostPorts = [], AnonymousVolumes }: Partial<Task>): TaskSpecView {
+  if (Spec && AnonymousVolumes) {
+    return taskSpecView(effectiveTaskSpecOf({ Spec, AnonymousVolumes }), HostPorts)
+  }
   if (HostPorts.length > 0) return taskSpecView(Spec, HostPorts)
   return Spec === undefined ? noSpec : specWithoutPorts(Spec)
 }

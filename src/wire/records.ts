@@ -237,6 +237,7 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),
   pathKind: z.enum(['file', 'missing']).exactOptional(),
+  optionsKey: z.uint32().exactOptional(),
   isOpaque: z.literal(true).exactOptional(),
   folders: z.array(setAsideFolder).max(maxListedFolders).exactOptional(),
   writtenAtMs: z.record(text, z.int().min(0).max(maxWrittenAtMs)).exactOptional(),

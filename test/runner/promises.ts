@@ -11,6 +11,7 @@ export const promises: Readonly<Record<string, string>> = {
   'a flooded site gets no more than its limit':
     'mesh.max-requests keeps the surplus in the ingress',
   'a page gets its script in an update': 'a page of the old version gets its script',
+  'data is kept wherever a Compose file puts it': 'a deploy from elsewhere ships its files',
   "an image's VOLUME is not dropped in silence": "a deploy names an image's own VOLUME",
   'a releaser reads no other stack': "no list has a neighbour's marker",
   'a releaser changes no other stack': 'only the documented fields are free',

@@ -33,6 +33,7 @@ import { sendJson } from '../server/request-context.ts'
 import { draftRollback, viewOfDraft } from '../services/service-draft.ts'
 import { serviceSpecSchema } from '../services/service-schema.ts'
 import { engineSchema, withEngineListing } from './engine-listing.ts'
+import { findDataRisks } from '#model/volumes/data-risks.ts'
 
 const proposalSchema = z.strictObject({
   Services: z.array(serviceSpecSchema).default([]),
@@ -109,7 +110,8 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
       specs.filter(({ Name }) => first.has(Name)),
     ),
   )
-  const Risks = uniqueRisks([...risks, ...interim]).map(({ id, text, remedy }) => ({
+  const ofData = specs.flatMap((spec) => findDataRisks(view, spec))
+  const Risks = uniqueRisks([...risks, ...interim, ...ofData]).map(({ id, text, remedy }) => ({
     ID: id,
     Text: text,
     ...(remedy && { Remedy: remedy }),

@@ -37,6 +37,7 @@ import { apiAddress } from '../server/render.ts'
 import { sendJson } from '../server/request-context.ts'
 import { ReleaserScope } from '../server/releaser-scope.ts'
 import { isDnsName } from './user-listener.ts'
+import { folderIdentityOf } from '#platform/runtime/folder-identity.ts'
 
 const maxUsers = 1000
 const maxHosts = 100
@@ -269,9 +270,14 @@ function withHosts(ca: UserCa, added: readonly string[]): UserCa {
  *
  * @throws ApiError 503 on a worker.
  */
-export const inspectCaller: ApiHandler<'GET /mesh/whoami'> = (context, request) => {
+export const inspectCaller: ApiHandler<'GET /mesh/whoami'> = async (context, request) => {
   context.requireManager()
-  sendJson(request, 200, identityOf(request.caller, context.localView().catalog))
+  const identity = identityOf(request.caller, context.localView().catalog)
+  const folder = request.query.get('folder')
+  if (!folder || identity.Role !== 'admin') return sendJson(request, 200, identity)
+
+  const Folder = { NodeID: context.deps.node.self, Identity: await folderIdentityOf(folder) }
+  sendJson(request, 200, { ...identity, Folder })
 }
 
 function identityOf(caller: Caller, catalog: CatalogReader): CallerIdentity {

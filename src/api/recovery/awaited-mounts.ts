@@ -12,6 +12,7 @@ import { servicesOf, type ServiceView } from '#model/service.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import { bodiesOf, savedNodesOf, savedServicesOf } from './recovery-plan.ts'
+import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
 
 /** Sets `AwaitedBy` in the repository of each mount that has backups and was still in use. */
 export function withAwaitedMounts(snapshot: ClusterSnapshot): ClusterSnapshot {
@@ -32,7 +33,7 @@ export function withAwaitedMounts(snapshot: ClusterSnapshot): ClusterSnapshot {
     const node = nodes.find(({ id }) => id === Mount.Node)
     if (node === undefined || (NextAtMs ?? Run) === undefined) return object
     const isUser = (service: ServiceView): boolean =>
-      [...includedMountsOf(service), ...classifyMounts(service.body.Spec)].some(
+      [...includedMountsOf(service), ...classifyMounts(effectiveSpecOf(service.body))].some(
         (mount) => sourceOnNode({ service, mount }, node) === Mount.Source,
       )
     const AwaitedBy = services.filter((it) => !it.mesh.isStopped && isUser(it)).map(({ id }) => id)

@@ -24,6 +24,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
 import { snapshotId } from './choose-backup.ts'
+import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
 
 /** What one volume receives. `owner` is the volume whose copy that is. */
 export type RestoreSource = { readonly owner: VolumeView } & (
@@ -224,7 +225,11 @@ function preferredNode(
  */
 const partnersOf = ({ catalog }: ClusterView, { users, volumes }: VolumeGroup): VolumeView[] =>
   users.flatMap(({ service, slot }) =>
-    withKeptFolders(catalog, service, classifyMounts(service.body.Spec, slot, service.id))
+    withKeptFolders(
+      catalog,
+      service,
+      classifyMounts(effectiveSpecOf(service.body), slot, service.id),
+    )
       .flatMap(({ source }) => volumesNamed(catalog, source))
       .filter(
         ({ id, body }) =>

@@ -41,6 +41,7 @@ import {
   savedServicesOf,
   type ReachedTarget,
 } from './recovery-plan.ts'
+import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
 
 /** What the recovery has read, and what it may take. */
 interface SurveyInput {
@@ -174,8 +175,8 @@ export async function surveyTargets(
       }
 
       const Services = savedServicesOf(snapshot)
-        .filter(({ body: { Spec } }) =>
-          classifyMounts(Spec).some(({ source }) => cleanPath(source) === title),
+        .filter(({ body }) =>
+          classifyMounts(effectiveSpecOf(body)).some(({ source }) => cleanPath(source) === title),
         )
         .map(({ name }) => name)
       put('volume', ID, { Name: title, Home: unknownHome, Epoch, Services, HasHadData: true })
@@ -247,7 +248,9 @@ function ownerByName(repository: string, snapshot: ClusterSnapshot): Owner | und
   const Name =
     volume ??
     savedServicesOf(snapshot)
-      .flatMap(({ body }) => classifyMounts(body.Spec).map(({ source }) => cleanPath(source)))
+      .flatMap(({ body }) =>
+        classifyMounts(effectiveSpecOf(body)).map(({ source }) => cleanPath(source)),
+      )
       .find((path) => volumeRepositoryName(path, prefix ?? '') === repository)
   return Name && prefix ? { Volume: { ID: prefix.padEnd(25, '0'), Name } } : undefined
 }

@@ -36,6 +36,7 @@ import {
   isUnproven,
   withSamePreviousSpec,
 } from './rollback-target.ts'
+import { namedAnonymousMountsOf } from '#model/volumes/anonymous.ts'
 
 /**
  * Returns the service to store after a write, with the status and rollback target of any update
@@ -101,7 +102,12 @@ export function continueUpdate(
   }
   const isEmpty = isScaledToZero(after.mode)
   const isAmended = !jsonEqual(amendableOf(before.body.Spec), amendableOf(next.Spec))
-  if (isAmended && !isEmpty) return amend(before, next)
+  // `mesh.volume.cache` is the remedy for an update that a kept anonymous volume has paused.
+  const hasOtherVolumes = !jsonEqual(
+    namedAnonymousMountsOf(before.body),
+    namedAnonymousMountsOf(next),
+  )
+  if (isAmended && !isEmpty && !hasOtherVolumes) return amend(before, next)
   return state === 'paused' ? resume(amend(before, next), isEmpty) : settled
 }
 

@@ -62,7 +62,12 @@ function withNetworkIds(task: TaskSpec, { catalog }: ClusterView): TaskSpec {
 
 /** Renders a task, without its registry credentials and the routes of its requests, which may be of other stacks. */
 export function renderTask(stored: Stored<Task>, view: ClusterView): ApiTask {
-  const { Addresses: _stored, BaselineRequest: _asked, ...body } = withoutTaskAuth(stored.body)
+  const {
+    Addresses: _stored,
+    BaselineRequest: _asked,
+    ReportsImageVolumes: _held,
+    ...body
+  } = withoutTaskAuth(stored.body)
   const ProbeRequests = body.ProbeRequests?.map(({ Routes: _routes, ...request }) => request)
   const { Runtime: _implied, ...spec } = withNetworkIds(body.Spec, view)
   return {

@@ -182,6 +182,7 @@ function draft(
   const body: Service = {
     Spec: spec,
     ...(current === null ? {} : { PreviousSpec: current.Spec }),
+    ...(current?.KeptPaths && { KeptPaths: current.KeptPaths }),
     Endpoint: {
       Spec: endpoint,
       ...(ports.length === 0 ? {} : { Ports: ports }),

@@ -12,6 +12,7 @@ import { namedMountsOf, holdsVolume } from '#model/volumes/users.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
+import { losesDefault } from '#model/volumes/anonymous.ts'
 
 /**
  * Returns warnings about a service's volumes, such as concurrent writers or a home that a
@@ -28,7 +29,8 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
   const overlapping = mounts.filter(
     (it) => it.isWritable && (it.class === 'kept' || (it.class === 'shared' && isSingle)),
   )
-  const isStartFirst = [UpdateConfig?.Order, RollbackConfig?.Order].includes('start-first')
+  const orders = [UpdateConfig?.Order, RollbackConfig?.Order]
+  const isStartFirst = orders.includes('start-first') && !losesDefault(service.body, 'start-first')
   const warnings = mounts.flatMap(({ class: kind, source: name, target }) => {
     if ((kind !== 'kept' && kind !== 'replicated') || isShared(view, name)) return []
     const home = homeOf(view, service, name)

@@ -9,6 +9,7 @@ import { isKeptFolder, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import { projectNodeOf } from '#model/deploy-notes.ts'
 
 /**
  * Lists the nodes that may become the home of a folder: the one on which a service last wrote to it,
@@ -32,6 +33,8 @@ export function findFolderHomes(
 
   const criteria: ((node: NodeView) => boolean)[] = [
     ({ id }) => lastNodes.includes(id),
+    // A `./` path means the folder of the node on which its stack was deployed.
+    ({ id }) => usersOf(reader, volume).some(({ body }) => projectNodeOf(body.Spec) === id),
     (node) => recordOf(node)?.hasData === true,
     // The engine rejects a task whose folder is missing.
     (node) => recordOf(node)?.exists === true && recordOf(node)?.pathKind !== 'missing',

@@ -10,6 +10,7 @@ import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, type HomeReader } from './home-store.ts'
+import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
 
 /** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
 export interface HomeStore extends HomeReader {
@@ -99,7 +100,11 @@ export function pickSlotsByData(
 
 function localMountsOf(store: HomeStore, service: ServiceView): ClassifiedMount[] {
   if (!keepsVolumes(store)) return []
-  return withKeptFolders(store.catalog, service, classifyMounts(service.body.Spec, 1, service.id))
+  return withKeptFolders(
+    store.catalog,
+    service,
+    classifyMounts(effectiveSpecOf(service.body), 1, service.id),
+  )
     .filter((mount) => mount.class === 'kept' || mount.class === 'replicated')
     .filter((mount) => !mount.isBind || hasFolderHome(store, service, mount))
 }

@@ -26,6 +26,7 @@ import { VolumeEdits } from '../homes/volume-edits.ts'
 import type { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { DataPlacement } from '../scheduler/filters.ts'
 import type { Dependency } from './queue/work-queue.ts'
+import { projectNodeOf } from '#model/deploy-notes.ts'
 
 /**
  * Most changes in the transaction of one pass. It keeps each transaction small, and the next pass
@@ -242,9 +243,16 @@ export class ChangeSet {
 
   placeData(task: TaskView): DataPlacement | null {
     const data = placeData(this, task)
-    const preferred = task.body.PreferredNode ?? formerNodeOf(this, task)
+    const preferred =
+      task.body.PreferredNode ?? formerNodeOf(this, task) ?? this.#projectNodeOf(task)
     if (preferred === undefined || data?.preferred.length) return data
     return { check: () => null, ...data, preferred: [nodeId(preferred)] }
+  }
+
+  /** The node on which a task's stack was deployed, and whose files its `./` mounts mean. */
+  #projectNodeOf({ serviceId }: TaskView): string | undefined {
+    const service = this.service(serviceId)
+    return service && projectNodeOf(service.body.Spec)
   }
 
   bindVolumes(task: TaskView, node: NodeId): readonly string[] {

@@ -33,6 +33,7 @@ import { syncIngressPorts } from './task-dirty.ts'
 import { removeTask, stopTask } from './task-lifecycle.ts'
 import { reapTasks } from './task-reaper.ts'
 import { adoptObservedStatus } from './task-status.ts'
+import { keepAnonymousVolumes } from './anonymous-volumes.ts'
 
 /** Everything that a pass depends on. */
 export interface ReconcileInput {
@@ -160,6 +161,7 @@ export class Reconciler {
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
 
     // Settle the homes of volumes.
+    for (const task of keepAnonymousVolumes(changeSet)) stopTask(changeSet, task, 'superseded')
     followRecords(changeSet)
     releaseUnusedHomes(changeSet)
     advanceTransfers({ store: changeSet, scheduler })

@@ -19,6 +19,7 @@ import type { ChangeSet } from './change-set.ts'
 import { probeRequestsOfNewTask } from './probe-requests.ts'
 import type { TaskStart } from './restart.ts'
 import { hostPortsOf } from './task-dirty.ts'
+import { anonymousVolumesOfNewTask } from './anonymous-volumes.ts'
 
 /** Where and when a new task starts, and which task it replaces. */
 export interface NewTaskOptions {
@@ -61,6 +62,7 @@ export function createTask(
     ...(run !== undefined && { JobIteration: run.JobIteration }),
     ServiceName: service.name,
     ...portsOf(service),
+    ...anonymousVolumesOfNewTask(changeSet, service, slot),
     ...(LocalNetworks.length > 0 && { LocalNetworks }),
     ...(RoutePorts.length > 0 && { RoutePorts }),
     ...awaitedPorts(changeSet, history, isUpdate),

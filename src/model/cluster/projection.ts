@@ -12,7 +12,7 @@ import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
 import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
-import { dataView } from '../secrets/data-object.ts'
+import { dataView, shippedPathLabel } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import {
   imageKeysOf,
@@ -88,8 +88,9 @@ export const reduceEdgeKey = (object: StoredObject, viewer: Viewer): StoredObjec
  */
 export function reduceData(object: StoredObject, { isGranted }: Viewer): StoredObject | undefined {
   if (!isGranted) return undefined
-  const { Name, Data, Templating } = dataView(object).body.Spec
-  return withBody(object, { Spec: { Name, Data, Templating } })
+  const { Name, Data, Templating, Labels } = dataView(object).body.Spec
+  const shipped = Labels?.[shippedPathLabel] !== undefined && { Labels: { [shippedPathLabel]: '' } }
+  return withBody(object, { Spec: { Name, Data, Templating, ...shipped } })
 }
 
 /** Passes a pushed image to a worker only while a task or a volume grants it; see `grantsOf`. */

@@ -7,6 +7,8 @@ import type { UserRole } from './user.ts'
 export interface CallerIdentity {
   readonly User: string
   readonly Role: UserRole
+  /** For an admin who names a folder: this node, and what it sees at that path. */
+  readonly Folder?: { readonly NodeID: string; readonly Identity: string }
 }
 
 /**

@@ -53,7 +53,7 @@ export interface AccessProposal {
 }
 
 /** The kinds of risk of a change. They are part of the command line, so they stay as they are. */
-export type ChangeRiskKind = 'guard' | 'login' | 'route' | 'site' | 'unchecked'
+export type ChangeRiskKind = 'data' | 'guard' | 'login' | 'route' | 'site' | 'unchecked'
 
 /** `KIND:SITE:OWNERS`. It names no router, priority or object id, so it stays the same from one deploy to the next. */
 export type ChangeRiskId = `${ChangeRiskKind}:${string}`

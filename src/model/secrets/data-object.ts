@@ -48,6 +48,12 @@ export interface DataView {
 /** Whether the data is a template. As in Swarm, an unknown template driver is ignored. */
 export const isTemplate = (spec: DataSpec): boolean => spec.Templating?.Name === 'golang'
 
+/**
+ * The label of a secret that holds the packed copy of a project's file or folder, such as `./site`. A
+ * task gets it unpacked.
+ */
+export const shippedPathLabel = 'meshd.stack.copy-of'
+
 /** The largest data that Swarm accepts, in bytes. */
 export const maxDataBytes: Readonly<Record<DataKind, number>> = {
   secret: 500 * 1024 - 1,

@@ -14,6 +14,7 @@ import {
 import type { ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
+import { effectiveSpecOf } from '../volumes/anonymous.ts'
 
 /** A label that cannot work on its service, with the reason and a hint. */
 export interface LabelConflict extends Required<Cause> {
@@ -58,7 +59,7 @@ export const hasStickySessions = ({ labels, mesh }: ServiceView): boolean =>
 
 /** Returns why the tasks of a service cannot be moved start-first, or null. */
 export function findMoveObstacle(service: ServiceView): Required<Cause> | null {
-  const { Spec } = service.body
+  const Spec = effectiveSpecOf(service.body)
   const mount = classifyMounts(Spec).find(
     (one) => writesData(one) || (one.isBind && one.class !== 'disposable'),
   )
@@ -89,7 +90,7 @@ function canaryWarnings(service: ServiceView): string[] {
 }
 
 const writtenMountsOf = ({ body }: ServiceView): ClassifiedMount[] =>
-  classifyMounts(body.Spec).filter(writesData)
+  classifyMounts(effectiveSpecOf(body)).filter(writesData)
 
 const needsReplicas: Rule = ({ body }) => {
   const { kind } = modeView(body.Spec.Mode)
@@ -143,7 +144,7 @@ const needsWayIn: Rule = ({ body, ports, labels, template }) => {
 }
 
 const needsNoLocalVolume: Rule = ({ body }) => {
-  const volume = classifyMounts(body.Spec).find(
+  const volume = classifyMounts(effectiveSpecOf(body)).find(
     (mount) => mount.class === 'kept' || (mount.class === 'replicated' && mount.isWritable),
   )
   if (volume === undefined) return null

@@ -12,6 +12,7 @@ import { classifyMounts } from './mounts.ts'
 import { groupOf } from './transfer-groups.ts'
 import { maxExpandedSlots, servicesOfVolume } from './users.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
+import { effectiveSpecOf } from './anonymous.ts'
 
 /** A replica with volumes of its own. */
 export interface ServiceMember {
@@ -31,7 +32,7 @@ const namesBySlotOf = memoize((_service: ServiceView) => new Map<number, readonl
 /** Lists the names of the kept volumes that only this slot mounts. */
 const ownNamesOf = (service: ServiceView, slot: number): readonly string[] =>
   namesBySlotOf(service).getOrInsertComputed(slot, () =>
-    classifyMounts(service.body.Spec, slot, service.id)
+    classifyMounts(effectiveSpecOf(service.body), slot, service.id)
       .filter((mount) => mount.class === 'kept' && mount.isPerSlot)
       .map(({ source }) => source),
   )

@@ -10,6 +10,7 @@ import { visibleSlot } from '../jobs/job.ts'
 import type { ServiceView } from '../service.ts'
 import { isGlobal, modeView } from '../service-mode.ts'
 import type { TaskView } from '../task.ts'
+import { effectiveTaskSpecOf } from './anonymous.ts'
 
 /**
  * What happens to the data of a mount when its task changes its node.
@@ -90,7 +91,7 @@ export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): Cla
 /** Classifies the mounts of a task. An update may have given its service other mounts since. */
 export const classifyTaskMounts = (task: TaskView, service: ServiceView): ClassifiedMount[] =>
   classifyMounts(
-    { ...service.body.Spec, TaskTemplate: task.body.Spec },
+    { ...service.body.Spec, TaskTemplate: effectiveTaskSpecOf(task.body) },
     visibleSlot(task.body) ?? 0,
     service.id,
   )

@@ -26,6 +26,7 @@ import {
   type Volume,
   type VolumeView,
 } from './volume.ts'
+import { effectiveSpecOf } from './anonymous.ts'
 
 /** A transfer with all of its volumes, oldest first. */
 export interface RunningTransfer {
@@ -88,7 +89,11 @@ function findUse(
   const { id, body, mode } = service
   const slots = mode.kind === 'replicated' ? Math.min(Math.max(mode.replicas, 1), maxSlots) : 1
   for (let slot = 1; slot <= slots; slot++) {
-    const mounts = withKeptFolders(catalog, service, classifyMounts(body.Spec, slot, id)).filter(
+    const mounts = withKeptFolders(
+      catalog,
+      service,
+      classifyMounts(effectiveSpecOf(body), slot, id),
+    ).filter(
       (mount) =>
         (mount.class === 'kept' || mount.class === 'replicated') && (slot === 1 || mount.isPerSlot),
     )

@@ -6,6 +6,7 @@ import { serviceByName, servicesOf, servingOf, type ServiceView } from '../servi
 import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, type ClassifiedMount } from './mounts.ts'
 import type { Volume, VolumeView } from './volume.ts'
+import { effectiveSpecOf } from './anonymous.ts'
 
 /** One mount of a named volume or of a kept folder. */
 export interface VolumeUse {
@@ -19,7 +20,7 @@ export const maxExpandedSlots = 1000
 /** Lists the named volumes of a service. A name that depends on the slot is listed for each slot. */
 export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(
   (service) => {
-    const mounts = service.body.Spec.TaskTemplate.ContainerSpec?.Mounts ?? []
+    const mounts = effectiveSpecOf(service.body).TaskTemplate.ContainerSpec?.Mounts ?? []
     return mountsOfSlots(
       service,
       ({ source }, at) => mounts[at]?.Type === 'volume' && /^[\w.-]+$/.test(source),
@@ -28,7 +29,7 @@ export const namedMountsOf: (service: ServiceView) => readonly ClassifiedMount[]
 )
 
 const bindMountsOf = memoize(({ id, body }: ServiceView) =>
-  classifyMounts(body.Spec, 1, id).filter(({ isBind }) => isBind),
+  classifyMounts(effectiveSpecOf(body), 1, id).filter(({ isBind }) => isBind),
 )
 
 /** Lists the named volumes of a service, and its mounts of kept folders. */
@@ -42,7 +43,7 @@ export function mountsOfSlots(
   { id, body, mode }: ServiceView,
   matches: (mount: ClassifiedMount, index: number) => boolean,
 ): ClassifiedMount[] {
-  const ofSlot = (slot: number) => classifyMounts(body.Spec, slot, id).filter(matches)
+  const ofSlot = (slot: number) => classifyMounts(effectiveSpecOf(body), slot, id).filter(matches)
   const all = ofSlot(1)
   const slots = mode.kind === 'replicated' && all.some((it) => it.isPerSlot) ? mode.replicas : 1
   for (let slot = 2; slot <= Math.min(slots, maxExpandedSlots); slot++) {
@@ -67,7 +68,7 @@ export function servicesOfVolume(
   const mountsIt = (service: ServiceView): boolean =>
     isKeptFolder(Name)
       ? volumeMountsOf(catalog, service).some(({ source }) => source === Name)
-      : classifyMounts(service.body.Spec, 1, service.id).some(
+      : classifyMounts(effectiveSpecOf(service.body), 1, service.id).some(
           ({ source, isPerSlot }) => source === Name || isPerSlot,
         )
   return Services.flatMap((name) => {

@@ -50,6 +50,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     swapBytes,
     swappiness,
     settings: task.body.Wake === undefined ? settings : withEarlyProbes(settings, task),
+    ...(task.body.IsUpdate && { isUpdate: true }),
     ...(task.body.Wake && { prefersLocalImage: true }),
     ...(context.targetPorts.length > 0 && { hasEarlyChecks: true }),
     options: task.containerOptions,

@@ -19,7 +19,14 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault, isEngineFault, isUnreachable } from '../containers/engine-fault.ts'
 import { targetPath } from '#model/secrets/data-reference.ts'
-import { buildFile, referencesByPath, type TaskFile, type TaskFileSource } from './task-files.ts'
+import {
+  buildFile,
+  referencesByPath,
+  shippedFilesOf,
+  type TaskFile,
+  type TaskFileSource,
+} from './task-files.ts'
+import { innerMountsOf, writeShipped } from './shipped-folder.ts'
 
 /** Where a `SecretsDir` may be, and what it needs. */
 export interface SecretsDirOptions {
@@ -108,7 +115,15 @@ export class SecretsDir {
     if (references.size === 0) return request
 
     const source = { request, context, catalog: this.#options.catalog() }
-    const files = [...references.values()].map((reference) => () => buildFile(reference, source))
+    const files = [...references].map(([target, reference]) => async (path: string) => {
+      const shipped = shippedFilesOf(reference, source.catalog)
+      if (shipped !== null) {
+        return writeShipped(path, shipped, await innerMountsOf(target, source), this.#idOffsets)
+      }
+      const file = buildFile(reference, source)
+      const { uid, gid } = this.#idOffsets
+      return writeTaskFile(path, { ...file, uid: file.uid + uid, gid: file.gid + gid })
+    })
     const folder = await this.#queue
       .run(() => this.#write(request.taskId, files))
       .catch((error) => {
@@ -194,7 +209,10 @@ export class SecretsDir {
    * all. Files are built only if the subfolder is missing, because a worker has no data after a
    * restart until a manager responds.
    */
-  async #write(taskId: string, files: readonly (() => TaskFile)[]): Promise<string> {
+  async #write(
+    taskId: string,
+    files: readonly ((path: string) => Promise<void>)[],
+  ): Promise<string> {
     if (this.#path === null) {
       if (this.#isRefused) throw new Error('this node has no usable --secrets-dir')
       throw engineFault('engine/unreachable', 'the engine has not confirmed --secrets-dir yet')
@@ -206,11 +224,7 @@ export class SecretsDir {
     const { uid, gid } = this.#idOffsets
     try {
       await mkdir(partial, { mode: 0o700, recursive: true })
-      for (const [at, build] of files.entries()) {
-        const file = build()
-        const owner = { uid: file.uid + uid, gid: file.gid + gid }
-        await writeTaskFile(join(partial, String(at)), { ...file, ...owner })
-      }
+      for (const [at, write] of files.entries()) await write(join(partial, String(at)))
       if (uid !== 0) await chown(partial, uid, gid)
       await rename(partial, folder)
     } finally {

@@ -41,6 +41,8 @@ import type { ContainerRequestResult } from './container-request.ts'
 import type { DataGate } from './data-gate.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
 import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
+import { imageVolumePattern } from '#model/container-status.ts'
+import type { DataCheck } from './task-data.ts'
 
 /** Publishes a record of this node, or withdraws it (null). Returns why it was refused, or null. */
 export type Publish = (
@@ -146,6 +148,8 @@ export class TaskController {
   /** The task as the catalog has it now. */
   #latest: TaskView
   #isHeldBack = false
+  /** Whether its container has not started, and has a `VOLUME` that its record will report. */
+  #hasImageVolumes = false
   /** The monotonic time at which the task began to linger, or null. */
   #lingersSinceMs: number | null = null
   #hasLingerExpired = false
@@ -266,9 +270,7 @@ export class TaskController {
     const hasStarted = compareTaskStates(this.#record?.state ?? task.state, 'starting') >= 0
     if (isLingering(task) && this.#lingersSinceMs === null) void this.#limitLinger()
     const desired = this.#desired
-    const check = isRunnable(desired)
-      ? this.#deps.gate.checkStart(task, this.mounts, hasStarted)
-      : null
+    const check = isRunnable(desired) ? this.#checkStart(hasStarted) : null
     const wasHeldBack = this.#isHeldBack
     this.#isHeldBack = false
     if (check === null || check.kind === 'stop') this.#wanted.abort()
@@ -279,6 +281,16 @@ export class TaskController {
     const allowed = { stop: 'shutdown', wait: 'ready', ready: desired } as const
     this.#step({ kind: 'desired', desired: allowed[check?.kind ?? 'ready'] })
     this.#isHeldBack = check?.kind === 'wait'
+  }
+
+  /** A new container with a `VOLUME` of its image waits until the leader has decided whether to keep it. */
+  #checkStart(hasStarted: boolean): DataCheck {
+    const task = this.#latest
+    const check = this.#deps.gate.checkStart(task, this.mounts, hasStarted)
+    const isUndecided = this.#hasImageVolumes && task.body.ReportsImageVolumes === true
+    return check.kind === 'ready' && isUndecided && !hasStarted
+      ? { kind: 'wait', reason: '' }
+      : check
   }
 
   /** Stops and removes the task, because it was deleted from the catalog. */
@@ -480,19 +492,22 @@ export class TaskController {
       return this.#onCreateFailed({ why: 'the task was stopped' }, false)
     }
     const prepared = this.#overlays === null ? noOverlays : await this.#prepare(this.#overlays)
-    if (prepared.kind === 'failed')
+    if (prepared.kind === 'failed') {
       return this.#onCreateFailed({ ...prepared, why: prepared.reason }, false)
+    }
     const built = this.#deps.request(prepared.overlays)
-    if (built.kind === 'malformed')
+    if (built.kind === 'malformed') {
       return this.#onCreateFailed({ ...built, why: built.problem }, false)
+    }
     const observer = { signal, onProgress: (text: string) => this.#onProgress(text) }
     const result = await this.#deps.monitor.call(async (engine) => {
       const request = this.#hasFiles ? await this.#deps.deliverFiles(built.request) : built.request
       return engine.create(request, observer)
     })
     if (result.kind === 'no-response') return this.#retry(result.reason)
-    if (result.kind === 'failed')
+    if (result.kind === 'failed') {
       return this.#onCreateFailed(causeOf(result.error), result.isRetryable)
+    }
     this.#containerId = result.value.id
     await this.#inspect('created')
   }
@@ -580,8 +595,9 @@ export class TaskController {
     })
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
-    if (result.kind === 'failed')
+    if (result.kind === 'failed') {
       return this.#onStartFailed(containerId, formatTaskError(causeOf(result.error)), attempt)
+    }
 
     if (this.#overlays !== null) await this.#waitForListening(this.#overlays, containerId)
     await this.#inspect('started')
@@ -775,6 +791,9 @@ export class TaskController {
     this.#revision = container?.revision ?? null
     this.#trackProcess(container)
     this.#deps.onInspected(container, this.#record?.draining === true)
+    const reported = container?.imageVolumes?.filter((it) => imageVolumePattern.test(it)) ?? []
+    this.#hasImageVolumes = reported.length > 0 && container?.started === false
+    if (this.#hasImageVolumes) this.checkData()
     this.#step({ kind, container })
   }
 

@@ -5,8 +5,14 @@ import type { ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { FileTarget } from '#model/container-spec.ts'
 import { expandTemplate, type TemplateContext } from '#model/container-template.ts'
-import { dataById, isTemplate, type DataKind } from '#model/secrets/data-object.ts'
+import {
+  dataById,
+  isTemplate,
+  shippedPathLabel,
+  type DataKind,
+} from '#model/secrets/data-object.ts'
 import { referencesOf, targetPath, type DataReference } from '#model/secrets/data-reference.ts'
+import { unpackFiles, type ShippedEntry } from '#wire/shipped-files.ts'
 
 /** A reference to a secret or a config that the task gets as a file. */
 export type FileReference = DataReference & { readonly file: FileTarget }
@@ -48,6 +54,22 @@ export function buildFile(reference: FileReference, source: TaskFileSource): Tas
     mode: (reference.file.Mode ?? 0) & 0o777,
     data: isExpanded ? expand(reference, data, source) : data,
   }
+}
+
+/**
+ * Returns the files of a reference to the copy of a `./` mount, or null for any other reference.
+ *
+ * @throws MeshError `engine/refused` if the copy is malformed.
+ */
+export function shippedFilesOf(
+  reference: DataReference,
+  catalog: CatalogReader,
+): ShippedEntry[] | null {
+  const { kind, id, name } = reference
+  if (dataById(catalog, kind, id)?.body.Spec.Labels?.[shippedPathLabel] === undefined) return null
+  const entries = unpackFiles(load(reference, catalog).data)
+  if (entries !== null) return entries
+  throw engineFault('engine/refused', `${kind} ${name} is no copy that a deploy has packed`)
 }
 
 function load({ kind, id, name }: DataReference, catalog: CatalogReader) {

@@ -130,6 +130,8 @@ export interface ContainerRequest {
   /** The container's name, which is `service.slot.taskid` as in Swarm. */
   readonly name: string
   readonly image: string
+  /** The task replaces a task of another version. */
+  readonly isUpdate?: boolean
   /** A tag that the engine already has is not pulled again. */
   readonly prefersLocalImage?: boolean
   /** Clients may wait for the task, so its health check also runs early. See `early-checks.ts`. */

@@ -1,5 +1,6 @@
 import type { NodeError } from '#model/node-errors.ts'
 import type { ForeignWriter } from '#model/volumes/foreign-writers.ts'
+import type { Mount } from '#model/container-spec.ts'
 
 /** A volume as the engine describes it. */
 export interface EngineVolume {
@@ -27,6 +28,16 @@ export interface VolumeUser extends ForeignWriter {
   readonly isStarting: boolean
 }
 
+/** The anonymous volume of a task's container, and the kept volume that is to get its files. */
+export interface AnonymousVolumeSource {
+  readonly containerId: string
+  readonly mount: Mount
+  /** The epoch that the kept volume is about to get. */
+  readonly epoch: number
+  /** The folder beside `_data` for files that the kept volume already has. */
+  readonly setAsideAs: string
+}
+
 /** The named volumes of an engine. Every method fails as those of `ContainerEngine` do. */
 export interface EngineVolumes {
   /** The directory that has the engine's `volumes` folder. */
@@ -37,6 +48,11 @@ export interface EngineVolumes {
   inspect(name: string): Promise<EngineVolume | null>
   /** Creates a volume of the local driver. An existing one is left as it is. */
   create(name: string, settings: NewVolumeSettings): Promise<void>
+  /**
+   * Moves the files of an anonymous volume into a named volume, while its container runs on. It does
+   * nothing if the container has no such volume, or if it was moved before.
+   */
+  takeOver?(source: AnonymousVolumeSource): Promise<void>
   /**
    * Removes a volume. The engine refuses while any container refers to it. A missing volume is no
    * error.

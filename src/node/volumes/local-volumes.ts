@@ -10,7 +10,12 @@ import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { storageOfDriver } from '#model/volumes/mounts.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
 import { engineFault } from '../containers/engine-fault.ts'
-import type { EngineVolumes } from '../containers/engine-volumes.ts'
+import {
+  isPlainVolume,
+  type AnonymousVolumeSource,
+  type EngineVolume,
+  type EngineVolumes,
+} from '../containers/engine-volumes.ts'
 import { listSetAside } from './copy-times.ts'
 import { createFolderDirectory, listKeptFolders, pathKindOf } from './kept-folders.ts'
 import { isOnSharedFileSystem, readMountTable } from './mount-table.ts'
@@ -24,9 +29,10 @@ import {
   type MarkerFile,
 } from './volume-files.ts'
 import { hasData, identifyData, readFolder } from './volume-folder.ts'
+import { optionsKeyOf } from '#model/volumes/data-risks.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
-export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch'> {
+export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch' | 'takeOver'> {
   /** Lists the kept folders of which this node has a marker or a copy. */
   listFolders(): Promise<readonly string[]>
   /** Creates the volume of a mount, with its labels and options. An existing one is left as it is. */
@@ -84,6 +90,10 @@ export class DiskVolumes implements LocalVolumes {
     return this.#engine.create(Source, { labels: Labels, options: DriverConfig?.Options })
   }
 
+  async takeOver(source: AnonymousVolumeSource): Promise<void> {
+    await this.#engine.takeOver?.(source)
+  }
+
   watch(listener: (name: string | null) => void): () => void {
     return this.#engine.watch(listener)
   }
@@ -91,6 +101,16 @@ export class DiskVolumes implements LocalVolumes {
   async look(name: string, expectedDevice?: string): Promise<VolumeRecord> {
     if (isKeptFolder(name)) return this.#lookAtFolder(name, expectedDevice !== undefined)
     const volume = await this.#engine.inspect(name)
+    const record = await this.#read(name, volume, expectedDevice)
+    if (volume === null || isPlainVolume(volume)) return record
+    return { ...record, optionsKey: optionsKeyOf({ Name: volume.driver, Options: volume.options }) }
+  }
+
+  async #read(
+    name: string,
+    volume: EngineVolume | null,
+    expectedDevice?: string,
+  ): Promise<VolumeRecord> {
     const exists = volume !== null
     const shared = { exists, hasData: exists, isShared: true } as const
     if (exists && storageOfDriver(volume.driver, volume.options) === 'shared') return shared

@@ -10,7 +10,7 @@ import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
-import type { TaskView } from '#model/task.ts'
+import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { explainForeignWriter, isNewToVolume } from '#model/volumes/foreign-writers.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { maxVolumeNameLength, writtenSourcesOf } from '#model/volumes/mounts.ts'
@@ -28,6 +28,7 @@ import { formatNodeError } from '#model/node-errors.ts'
 import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
 import { markForDating } from './copy-times.ts'
 import type { LocalVolumes } from './local-volumes.ts'
+import { mayBeNameForPath } from '#model/volumes/anonymous.ts'
 
 /** What a `VolumeKeeper` reads, and where it publishes. */
 export interface VolumeKeeperDeps extends DriverDeps {
@@ -330,7 +331,7 @@ export class VolumeKeeper implements TaskVolumes {
       throw new MeshError({ code: 'engine/refused', reason: 'meshd cannot read its data', hint })
     }
 
-    let record = found
+    let record = (await this.#takeOver(volume, found)) ?? found
     if (!record.exists && mount !== undefined) {
       await volumes.create(mount)
       record = await volumes.look(name)
@@ -356,6 +357,27 @@ export class VolumeKeeper implements TaskVolumes {
 
     await volumes.mark(name, { id, epoch })
     log.info({ volume: name, epoch }, 'this node is now the home of a volume')
+    return volumes.look(name)
+  }
+
+  /** Moves the files of a task's anonymous volume into the kept volume that the leader has given it since its start. */
+  async #takeOver(volume: VolumeView, { marker }: VolumeRecord): Promise<VolumeRecord | null> {
+    const { volumes, catalog, node, clock } = this.#deps
+    const { id, name, epoch } = volume
+    if (!mayBeNameForPath(name)) return null
+    if (volume.body.Setup !== 'as-is' || (marker?.id === id && marker.epoch === epoch)) return null
+
+    for (const { body } of tasksOfNode(catalog(), node)) {
+      const mount = body.AnonymousVolumes?.find(({ Source }) => Source === name)
+      const containerId = body.Status.ContainerStatus?.ContainerID
+      if (mount === undefined || !containerId) continue
+      await volumes.takeOver?.({
+        containerId,
+        mount,
+        epoch,
+        setAsideAs: `replaced-${clock.nowMs()}`,
+      })
+    }
     return volumes.look(name)
   }
 

@@ -7,6 +7,7 @@ import { edgeScenarios, exclusiveEdgeScenarios } from './edge-scenarios.ts'
 import { imageVolumes } from './image-volume-scenario.ts'
 import { limitedRequests } from './limit-scenario.ts'
 import { movedProject } from './moved-project-scenario.ts'
+import { projectMounts } from './project-mounts-scenario.ts'
 import { brokenReleases } from './release-scenario.ts'
 import { restartsWait } from './restart-scenario.ts'
 import { stackScenarios } from './stack-scenarios.ts'
@@ -32,6 +33,7 @@ export const stackSuite: ScenarioSuite = {
     ...secretScenarios,
     ...socketScenarios,
     imageVolumes,
+    projectMounts,
     limitedRequests,
     dockerUserRule,
   ],

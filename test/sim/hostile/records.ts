@@ -239,6 +239,7 @@ export class HostileRecords {
         isShared: true,
         isOpaque: true,
         pathKind: 'file',
+        optionsKey: 1,
         isOtherFolder: true,
         isUnconfirmed: true,
       }

@@ -177,7 +177,10 @@ const longMount = requiring(
 )
 
 /** An entry of a service's `volumes`. The source of a bind mount is absolute. */
-export type ComposeMount = ShapeValue<typeof longMount>
+export type ComposeMount = ShapeValue<typeof longMount> & {
+  /** The source was written from the folder of its file, as in `./data`. It is never printed. */
+  readonly isRelative?: true
+}
 
 function expandMount(short: string, at: SourcePosition, scope: FileScope): ComposeMount {
   const [source = '', target, flags = '', ...rest] = short.split(':')
@@ -210,7 +213,12 @@ export const mounts = listOf<ComposeMount>(
       const entry = mount.read(value, scope)
       if (entry.type !== 'bind') return { ...entry, type: entry.type || 'volume' }
       if (!entry.source) reject(value.at, 'a bind mount needs a source')
-      return { ...entry, source: resolvePath(entry.source, scope) }
+      const isRelative = !/^(?:\/|~(?:\/|$))/.test(entry.source)
+      return {
+        ...entry,
+        source: resolvePath(entry.source, scope),
+        ...(isRelative && { isRelative }),
+      }
     },
   },
   { keyOf: ({ target = '' }) => cleanPath(target) },

@@ -40,7 +40,7 @@ export async function checkChange(
   const { io } = session
   const flags = new FlagValues(options, io.env)
   const isDryRun = flags.isOn('dry-run') === true
-  const Services = proposal.Services?.map(accessPartOf) ?? []
+  const Services = proposal.Services?.map(checkedPartOf) ?? []
   const preview = await previewAccess(session, { ...proposal, Services }, uncheckedPreview)
   if (isDryRun || preview.Risks.length > 0) await validate?.()
 
@@ -65,6 +65,20 @@ export async function checkChange(
 function uncheckedPreview(reason: string): AccessPreview {
   const { id, text } = uncheckedRisk(reason)
   return { Changes: [], Warnings: [], Risks: [{ ID: id, Text: text }] }
+}
+
+/** Reduces a spec to the parts that decide access, or where its data is. */
+function checkedPartOf(spec: ServiceSpec): ServiceSpec {
+  const { Mode, TaskTemplate } = spec
+  const { Placement = {} } = TaskTemplate
+  const { Image, Mounts } = TaskTemplate.ContainerSpec
+  const part = accessPartOf(spec)
+  const ContainerSpec = { Image, ...(Mounts && { Mounts }) }
+  return {
+    ...part,
+    ...(Mode && { Mode }),
+    TaskTemplate: { ...part.TaskTemplate, ContainerSpec, Placement },
+  }
 }
 
 /** Reduces a spec to the parts that decide access. */

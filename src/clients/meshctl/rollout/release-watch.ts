@@ -17,6 +17,7 @@ import { isInRollback } from './convergence.ts'
 import { FailureLog } from './failure-log.ts'
 import { siteDownError } from './site-down.ts'
 import type { WaitOptions } from './wait.ts'
+import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
 
 /** Remembers what the polls of one service have shown. The first poll has the awaited version. */
 export class ReleaseWatch {
@@ -146,7 +147,9 @@ function isUpdatedSiteWithData(service: ApiService): boolean {
   const { Spec, PreviousSpec, UpdateStatus, JobStatus } = service
   const wasUpdated = UpdateStatus !== undefined && JobStatus === undefined
   if (!wasUpdated || PreviousSpec === undefined || isInRollback(service)) return false
-  return declaresRoutes(Spec.Labels ?? {}) && classifyMounts(Spec).some(writesData)
+  return (
+    declaresRoutes(Spec.Labels ?? {}) && classifyMounts(effectiveSpecOf(service)).some(writesData)
+  )
 }
 
 /** Returns the ids of the former tasks of the slots that have a running task. */

@@ -57,9 +57,12 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
   ).action(withSession(inspectServices))
 
   withWaitFlags(
-    service
-      .command('scale <service=replicas...>')
-      .description('Set the number of replicas of services'),
+    withOptions(
+      service
+        .command('scale <service=replicas...>')
+        .description('Set the number of replicas of services'),
+      checkOptions,
+    ),
   )
     .addHelpText('after', '\nExample:\n  meshctl service scale web=5 api=2')
     .action(withSession(scaleServices))

@@ -29,7 +29,7 @@ import {
   type Session,
 } from '../session/session.ts'
 import { expandStacks } from './stack-names.ts'
-import { withChosenOrder } from './update-order.ts'
+import { withChosenOrder, withNotedChoices } from './update-order.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, withRouteCheck, type WaitFlags } from '../rollout/wait.ts'
@@ -196,7 +196,9 @@ export async function scaleServices(
   const parsed = args.map(parseScale)
   const scaled: string[] = []
   await forEachItem(parsed, session, async ({ name, replicas }) => {
-    scaled.push(await scaleOne(session, name, replicas))
+    const id = await scaleOne(session, name, replicas, flags)
+    if (id === null) return
+    scaled.push(id)
     session.io.out(`${name} scaled to ${replicas}\n`)
   })
   if (flags.detach === true) return
@@ -209,7 +211,13 @@ function parseScale(arg: string): { name: string; replicas: number } {
   return { name: match[1], replicas: parseCount('scale', match[2] ?? '') }
 }
 
-async function scaleOne(session: Session, name: string, replicas: number): Promise<string> {
+/** Returns the service's id, or null after a dry run. */
+async function scaleOne(
+  session: Session,
+  name: string,
+  replicas: number,
+  flags: object,
+): Promise<string | null> {
   return retryOutOfSequence(async () => {
     const { ID, Version, Spec } = await findService(session, name)
     const spec = withReplicas(Spec, replicas)
@@ -219,6 +227,7 @@ async function scaleOne(session: Session, name: string, replicas: number): Promi
         why: 'it is a global service, which runs one task on each node',
       })
     }
+    if (!(await checkChange(session, { Services: [spec] }, flags))) return null
     printWarnings(session, await session.client.updateService(ID, Version.Index, { spec }))
     return ID
   })
@@ -316,7 +325,11 @@ export async function updateService(
     return rollBackService(session, name, flags)
   }
   await submitAndWait(session, name, withRouteCheck(flags), async ({ ID, Version, Spec }) => {
-    const requested = withChosenOrder(Spec, applyFlags(Spec, flagValues), flagValues)
+    const requested = withChosenOrder(
+      Spec,
+      withNotedChoices(applyFlags(Spec, flagValues), flagValues),
+      flagValues,
+    )
     const changed = await resolveData(session.client, withAcceptedWriters(requested, flags.accept))
     const spec = await changeNetworks(session.client, changed, flagValues)
     // Without --image, the service keeps the digest that it runs.

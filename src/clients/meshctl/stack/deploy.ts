@@ -30,6 +30,9 @@ import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
+import { withDeployNotes } from '#model/deploy-notes.ts'
+import { describeAnonymous, notesOf } from '../../compose/stack/deploy-notes.ts'
+import { createMissingFolders } from './project-mounts.ts'
 
 export async function deployStack(
   session: Session,
@@ -42,7 +45,7 @@ export async function deployStack(
   const prunes = flags.isOn('prune') === true
   const isDryRun = flags.isOn('dry-run') === true
 
-  const { builds, ...loaded } = await loadStack(session, name, flags)
+  const { builds, mounts, ...loaded } = await loadStack(session, name, flags)
   if (name === undefined && !wait.isQuiet) {
     io.err(
       `The stack is named ${loaded.name}, as in Compose. To choose a name, add it to the command.\n`,
@@ -94,11 +97,14 @@ export async function deployStack(
   }
 
   const lines = describePlan(plan, { prunes })
-  if (isDryRun || !wait.isQuiet) io.out(`${lines.join('\n') || 'no changes'}\n`)
-  const risks = await findPortRisks(session, stack, plan, state)
+  const mountLines = [...mounts.lines, ...describeAnonymous(stack, services)]
+  const shown = lines.length > 0 ? [...mountLines, ...lines] : ['no changes']
+  if (isDryRun || !wait.isQuiet) io.out(`${shown.join('\n')}\n`)
+  const risks = [...mounts.risks, ...(await findPortRisks(session, stack, plan, state))]
   const style = { listsOn: 'out', risks } as const
   if (!(await checkChange(session, proposalOf(plan, prunes), options, style))) return
 
+  createMissingFolders(mounts)
   await prepare(session, plan, prunes)
   const changed = stack.data.filter(({ kind, name }) =>
     data.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
@@ -112,10 +118,20 @@ export async function deployStack(
   const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
   const steps = final.services.map((it) => ({
     ...it,
-    spec: withDeployNumber(it.spec, lastDeploy + 1),
+    spec: withDeployNumber(
+      withDeployNotes(it.spec, notesOf(stack, it, mounts.nodes)),
+      lastDeploy + 1,
+    ),
   }))
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, steps, { ...wait, isDetached, registryAuths })
+
+  // The nodes have found the images' `VOLUME`s only now.
+  if (isDetached || wait.isQuiet || lines.length === 0) return
+  const deployed = await client.services({ label: [`${namespaceLabel}=${stack.name}`] })
+  for (const line of describeAnonymous(stack, deployed)) {
+    if (!mountLines.includes(line)) io.out(`${line}\n`)
+  }
 }
 
 const withWriters = (stack: Stack, accepted: readonly string[] | undefined): Stack => ({
@@ -149,18 +165,20 @@ const proposalOf = (
   })),
 })
 
-/** Warns of bind mounts from the project's or the user's folder, if they are missing or the daemon is on another machine. */
+/** Warns of absolute bind mounts from the project's or the user's folder, if they are missing or the daemon is on another machine. */
 async function warnOfLocalMounts(
   { client, io }: Session,
-  { services }: Stack,
+  { services, isSwarmCompatible }: Stack,
   flags: FlagValues,
 ): Promise<void> {
   const isLocal = (await client.http.address()).kind === 'unix'
   const files = flags.texts('compose-file')?.flatMap((list) => list.split(',')) ?? []
   const folders = ['.', io.env['HOME'] ?? '.', ...files.map(dirname)].map((it) => `${resolve(it)}/`)
 
-  for (const { spec } of services) {
+  for (const { spec, written } of services) {
     for (const { Type, Source = '', BindOptions } of spec.TaskTemplate.ContainerSpec.Mounts ?? []) {
+      const isPlanned = written.volumes?.some((it) => it.isRelative && it.source === Source)
+      if (isPlanned && !isSwarmCompatible) continue
       if (Type !== 'bind' || !folders.some((folder) => `${Source}/`.startsWith(folder))) continue
       if (isLocal && (existsSync(Source) || BindOptions?.CreateMountpoint)) continue
       const fact = isLocal ? 'is not created' : 'is not copied from this computer'

@@ -15,6 +15,7 @@ import { oneOf } from '../flags/value-parsers.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { chooseFiles } from './choose-files.ts'
 import { ProjectFiles } from './project-files.ts'
+import { resolveProjectMounts, type ProjectMounts } from './project-mounts.ts'
 
 /** `stack config`: prints the merged and interpolated Compose files. It needs no daemon. */
 export async function showConfig(
@@ -47,14 +48,18 @@ const toYaml = (model: object): string =>
  * @throws CommandError that lists the errors in the files.
  */
 export async function loadStack(
-  { client, io }: Session,
+  session: Session,
   name: string | undefined,
   flags: FlagValues,
-): Promise<Stack & { readonly builds: readonly ImageBuild[] }> {
+): Promise<Stack & { readonly builds: readonly ImageBuild[]; readonly mounts: ProjectMounts }> {
+  const { client, io } = session
   const diagnostics = diagnosticsFor(flags)
   const { project, readFile } = await load(io, 'deploy', name, flags, diagnostics)
   const builds = project && flags.isOn('build') === true ? toBuilds(project, diagnostics) : []
-  const stack = project && toStack({ project, diagnostics, readFile })
+  const resolved =
+    project && (await resolveProjectMounts(session, { project, diagnostics, readFile }))
+  const converted = resolved && toStack(resolved.context)
+  const stack = converted && { ...converted, mounts: resolved.mounts }
 
   // That `.env` is read can surprise only a user whose stack was deployed without that file.
   const { errors, warnings: all } = diagnostics

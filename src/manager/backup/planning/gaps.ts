@@ -19,6 +19,7 @@ import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
+import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
 
 type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
 
@@ -96,7 +97,7 @@ function imageVolumesOf(catalog: CatalogReader, service: ServiceView): string[] 
 
 /** Lists the mounts of a service that hold data, which caches, memory, sockets and the system's folders do not. */
 function dataMountsOf(catalog: CatalogReader, service: ServiceView): ClassifiedMount[] {
-  const { Spec } = service.body
+  const Spec = effectiveSpecOf(service.body)
   return withKeptFolders(catalog, service, classifyMounts(Spec, 1, service.id)).filter(
     (mount, index) => {
       if (!mount.isWritable || isCachePath(service.labels, mount.target)) return false

@@ -26,6 +26,7 @@ import {
   type VolumeView,
 } from '../../volumes/volume.ts'
 import { pathInName, repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
+import { effectiveSpecOf } from '../../volumes/anonymous.ts'
 
 /** One path or volume on one node. */
 export interface IncludedMount {
@@ -191,7 +192,7 @@ export function isInUse(
  */
 export function isDumped({ service, mount }: VolumeUse): boolean {
   if (backupSettingsOf(service.labels).dump === null) return false
-  const takers = classifyMounts(service.body.Spec).filter(
+  const takers = classifyMounts(effectiveSpecOf(service.body)).filter(
     (it) => writesData(it) && !it.isExcluded && !isIncluded({ service, mount: it }),
   )
   const hasVolume = takers.some((it) => it.class === 'kept')

@@ -236,7 +236,7 @@ export interface Endpoints extends DataEndpoints {
   /** Sends a test message, and returns once the receiver has accepted it. */
   'POST /mesh/notifications/receivers/{}/test': { response: null }
 
-  'GET /mesh/whoami': { response: CallerIdentity }
+  'GET /mesh/whoami': { query: { folder?: string }; response: CallerIdentity }
   'GET /mesh/users': { response: extensions.ApiUser[] }
   'POST /mesh/users/create': { body: requests.UserRequest; response: extensions.CreatedUser }
   'DELETE /mesh/users/{}': { response: null }

@@ -63,6 +63,8 @@ import { apiRequirements } from './min-api-version.ts'
 import { ResolvConfFiles, withEngineDns, withOverlayDns } from './resolv-conf.ts'
 import { ScopedNetworks } from './scoped-networks.ts'
 import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
+import type { Mount } from '#model/container-spec.ts'
+import { openProjectVolumes, requireVolumeOptions } from './volume-options.ts'
 
 /** Selects the engine, and the node whose containers are managed on it. */
 export interface DockerEngineOptions extends ContainerOwner {
@@ -256,7 +258,9 @@ export class DockerEngine implements ContainerEngine {
     if (existing !== null) return existing
 
     await this.#requireApiSupport(request)
+    await requireVolumeOptions(this.volumes, request.settings.Mounts ?? [])
     request = { ...request, image: await this.#images.ensure(request, observer) }
+    await this.volumes.anonymous.check(request)
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
     if (this.#deps.relay !== undefined) {
       request = withoutInheritedIdentities(request, await this.#images.labelsOf(request.image))
@@ -296,6 +300,8 @@ export class DockerEngine implements ContainerEngine {
     if (info === null) throw engineFault('engine/no-such-container', `no such container: ${id}`)
     if (stateOf(info, null).started) return
     await this.#calls.run((signal) => this.#requireAccepting(signal))
+    await this.volumes.anonymous.refresh(info)
+    await openProjectVolumes(this.volumes, (info.HostConfig.Mounts ?? []) as readonly Mount[])
 
     // A network is pruned even if containers wait to start on it.
     const network = attachmentsOf(info)[0]?.network ?? info.HostConfig.NetworkMode

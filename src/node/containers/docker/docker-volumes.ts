@@ -6,6 +6,7 @@ import { dataRemedies } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
 import {
   boundFolderOf,
+  type AnonymousVolumeSource,
   type EngineVolume,
   type EngineVolumes,
   type NewVolumeSettings,
@@ -15,6 +16,8 @@ import { findHiddenFolder } from '../task-mounts.ts'
 import type { DockerCalls } from './calls.ts'
 import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
+import { mayBeNameForPath } from '#model/volumes/anonymous.ts'
+import { AnonymousVolumes, withTakenOverNames } from './anonymous-volumes.ts'
 
 function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] {
   // The tasks of meshd have Swarm's labels too.
@@ -25,6 +28,7 @@ function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] 
 
 /** The volumes of a Docker engine. */
 export class DockerVolumes implements EngineVolumes {
+  readonly anonymous: AnonymousVolumes
   readonly #owner: ContainerOwner
   readonly #client: DockerClient
   readonly #docker: Docker
@@ -36,6 +40,11 @@ export class DockerVolumes implements EngineVolumes {
     this.#client = client
     this.#docker = client.docker
     this.#calls = calls
+    this.anonymous = new AnonymousVolumes(owner, calls, this)
+  }
+
+  takeOver(source: AnonymousVolumeSource): Promise<void> {
+    return this.anonymous.takeOver(source)
   }
 
   dataRoot(): Promise<string> {
@@ -80,9 +89,10 @@ export class DockerVolumes implements EngineVolumes {
     }: Docker.ContainerInfo['Mounts'][number]): boolean =>
       [...names, ...bound].includes(Name) ||
       (Type === 'bind' && paths.some((it) => containsPath(it, Source)))
-    const filters = paths.length > 0 ? {} : { volume: [...names] }
-    const running = await this.#calls.listContainers({ filters })
-    const users = paths.length > 0 ? running.filter(({ Mounts }) => Mounts.some(isWanted)) : running
+    const isFiltered = paths.length === 0 && !names.some(mayBeNameForPath)
+    const filters = isFiltered ? { volume: [...names] } : {}
+    const running = (await this.#calls.listContainers({ filters })).map(withTakenOverNames)
+    const users = running.filter(({ Mounts }) => isFiltered || Mounts.some(isWanted))
     return users.map((container) => ({
       id: container.Id,
       name: container.Names[0]?.slice(1) ?? '',

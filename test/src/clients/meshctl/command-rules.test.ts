@@ -225,7 +225,7 @@ test('a spec whose tasks will hardly run gets a warning, and a sound spec gets n
   }
 
   const warnings = await deploy(
-    { healthcheck: { test: ['CMD', 'test -d /'] }, volumes: ['./absent:/www'] },
+    { healthcheck: { test: ['CMD', 'test -d /'] }, volumes: [`${process.cwd()}/absent:/www`] },
     ['node.role==master', 'node.name==n1'],
   )
   assert.match(

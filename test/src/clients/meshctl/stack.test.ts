@@ -45,15 +45,16 @@ test('stack deploy prints the plan, the progress and the URLs', async () => {
   assert.ok(again.out.startsWith('no changes\n\x1b[Js_db   1/1 running\x1b[K\n'), again.out)
 })
 
-test("only a remote deploy warns that the project's files are not copied", async () => {
+test('with --compat swarm, only a remote deploy warns that files are not copied', async () => {
   await using server = await startApi()
   await using proxy = createServer((socket) => socket.pipe(connect(server.socketPath)).pipe(socket))
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
   const env = { MESH_HOST: `tcp://127.0.0.1:${(proxy.address() as AddressInfo).port}` }
   const file = 'services: {a: {image: i, volumes: ["./html:/www", "/srv/data:/data"]}}'
-  const { err } = await deploy(server, file, ['--dry-run'], { env })
+  const flags = ['--dry-run', '--compat=swarm']
+  const { err } = await deploy(server, file, flags, { env })
   assert.deepEqual(err.match(/\w+ is not copied/g), ['html is not copied'])
-  assert.doesNotMatch((await deploy(server, file, ['--dry-run'])).err, /not copied/)
+  assert.doesNotMatch((await deploy(server, file, flags)).err, /not copied/)
 })
 
 test('a timeout between two attempts has the error of the failed task', () => {

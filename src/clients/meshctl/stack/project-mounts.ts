@@ -1,0 +1,141 @@
+// The `./` mounts of a deploy: finds out where the command runs, and packs what the nodes cannot see.
+// `compose/stack/project-mounts.ts` has the rules.
+import { mkdirSync } from 'node:fs'
+import { relative } from 'node:path'
+import { isOlderRelease } from '#mesh/base/version-skew.ts'
+import { projectNodeOf } from '#model/deploy-notes.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { folderIdentityOf } from '#platform/runtime/folder-identity.ts'
+import type { ComposeProject } from '../../compose/project.ts'
+import { positionOf } from '../../compose/schema/shape.ts'
+import {
+  describeMounts,
+  nestedDataOf,
+  packedFileOf,
+  withProjectMounts,
+} from '../../compose/stack/apply-mounts.ts'
+import {
+  planProjectMounts,
+  relativeMountsOf,
+  type ProjectPath,
+} from '../../compose/stack/project-mounts.ts'
+import type { ConversionContext } from '../../compose/stack/service-spec.ts'
+import { serviceName } from '../../compose/stack/swarm-limits.ts'
+import type { NamedRisk } from '../access/risk-texts.ts'
+import type { Session } from '../session/session.ts'
+import { localKindOf, packPath } from './shipped-files.ts'
+
+/** What a deploy has yet to show and to do for the `./` mounts of its project. */
+export interface ProjectMounts {
+  /** The lines of the plan. */
+  readonly lines: readonly string[]
+  readonly risks: readonly NamedRisk[]
+  /** By service: the id of the node whose files it mounts. */
+  readonly nodes: ReadonlyMap<string, string>
+  /** The folders to create on this machine, which is a node. */
+  readonly missingFolders: readonly string[]
+}
+
+/** The first release whose nodes unpack a copy. */
+const firstRelease = '1.3'
+
+/** Rewrites the `./` mounts of a project. It changes nothing, and its errors are in the diagnostics. */
+export async function resolveProjectMounts(
+  session: Session,
+  context: ConversionContext,
+): Promise<{ readonly context: ConversionContext; readonly mounts: ProjectMounts }> {
+  const { project, diagnostics } = context
+  if (relativeMountsOf(project).length === 0) {
+    return { context, mounts: { lines: [], risks: [], nodes: new Map(), missingFolders: [] } }
+  }
+
+  const { node, oldNode, ...cluster } = await readCluster(session, project)
+  const facts = { ...cluster, isOnNode: node !== null, kindOf: localKindOf }
+  const paths = planProjectMounts(project, facts, diagnostics)
+
+  const packed = new Map<string, Uint8Array>()
+  const outside = new Set<string>()
+  for (const each of paths.filter(({ source }) => source.kind === 'copy' && source.isNew)) {
+    const skipped = nestedDataOf(each, paths).map(({ path }) => path)
+    const copy = oldNode
+      ? `that needs meshd ${firstRelease} on every node; upgrade ${oldNode}`
+      : packPath(each.path, { project: project.directory, skipped })
+    if (typeof copy === 'string') {
+      const at = positionOf(each.lines[0]?.mount ?? {})
+      diagnostics.error(at, `cannot copy ${each.relative} to the nodes: ${copy}`)
+      continue
+    }
+    packed.set(packedFileOf(each), copy.bytes)
+    for (const path of copy.outside) outside.add(relative(project.directory, path))
+  }
+
+  const isMissing = ({ path, local, source }: ProjectPath): boolean =>
+    node !== null && local === 'missing' && isNewPathOfNode({ path, source })
+  return {
+    context: {
+      project: diagnostics.hasErrors ? project : withProjectMounts(project, paths),
+      diagnostics,
+      readFile: (path) => packed.get(path) ?? context.readFile(path),
+    },
+    mounts: {
+      lines: describeMounts(project, paths),
+      risks: [...outside].map((path) => outsideRisk(project, path)),
+      nodes: nodesOfServices(project, paths, { node, deployed: cluster.deployed }),
+      missingFolders: paths.filter(isMissing).map(({ path }) => path),
+    },
+  }
+}
+
+const isNewPathOfNode = ({ path, source }: Pick<ProjectPath, 'path' | 'source'>): boolean =>
+  source.kind === 'node' && source.isNew && source.path === path
+
+/** Creates the missing folders, as Compose does. */
+export function createMissingFolders({ missingFolders }: ProjectMounts): void {
+  for (const path of missingFolders) mkdirSync(path, { recursive: true })
+}
+
+async function readCluster({ client }: Session, { name, directory }: ComposeProject) {
+  const isSocket = (await client.http.address()).kind === 'unix'
+  const [caller, services, nodes] = await Promise.all([
+    client.call('GET /mesh/whoami', { query: isSocket ? { folder: directory } : {} }),
+    client.services({ label: [`${namespaceLabel}=${name}`] }),
+    client.call('GET /nodes'),
+  ])
+  const isConfined = caller.Role === 'releaser'
+  const volumes = isConfined ? [] : await client.call('GET /mesh/volumes')
+  const oldNode = nodes.find((it) => isOlderRelease(it.Description.MeshVersion ?? '', firstRelease))
+
+  // A socket can be forwarded, or mounted into the container of a CI job. An older daemon does not say.
+  const { Folder } = caller
+  const seesFolder = Folder === undefined || Folder.Identity === (await folderIdentityOf(directory))
+  return {
+    node: isSocket && seesFolder ? (Folder?.NodeID ?? '') : null,
+    oldNode: oldNode?.Description.Hostname,
+    keepsBinds: isConfined || oldNode !== undefined,
+    deployed: services.map(({ Spec }) => Spec),
+    volumes: new Set(volumes.map(({ Name }) => Name)),
+  }
+}
+
+/** A service that had its paths before keeps its placement: their files may be on every node. */
+function nodesOfServices(
+  project: ComposeProject,
+  paths: readonly ProjectPath[],
+  { node, deployed }: { readonly node: string | null; readonly deployed: readonly ServiceSpec[] },
+): Map<string, string> {
+  const nodes = new Map<string, string>()
+  for (const each of paths.filter(({ source }) => source.kind === 'node')) {
+    const names = each.lines.map(({ service }) => serviceName(project, service))
+    const [former] = deployed.flatMap((it) => (names.includes(it.Name) && projectNodeOf(it)) || [])
+    const id = former ?? (isNewPathOfNode(each) ? node : null)
+    if (id) for (const name of names) nodes.set(name, id)
+  }
+  return nodes
+}
+
+const outsideRisk = ({ name }: ComposeProject, path: string): NamedRisk => ({
+  id: `data:${path}:${name}`,
+  text: `the deploy would copy ${path} to the nodes, which is outside the project's folder`,
+  remedy: 'move it into the project',
+})

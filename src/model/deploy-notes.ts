@@ -1,0 +1,52 @@
+// What `meshctl stack deploy` knows about a service, and the spec does not tell. Like the mark of a
+// deploy, these labels are no settings: they change only together with something else.
+import type { ServiceSpec } from './docker.ts'
+
+const choicesLabel = 'meshd.stack.chosen'
+const nodeLabel = 'meshd.stack.node'
+
+/** The labels that hold the notes. */
+export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel]
+
+/** What the user has asked for, and is no default: `--compat swarm`, an update order or a failure action. */
+export type DeployChoice = 'swarm' | 'start-first' | 'rollback'
+
+/** The notes about one service. */
+export interface DeployNotes {
+  readonly choices: readonly DeployChoice[]
+  /** The id of the node whose files the service's `./` mounts mean. */
+  readonly node?: string | undefined
+}
+
+/** Whether the deploy has noted a choice. */
+export const hasChosen = ({ Labels }: ServiceSpec, choice: DeployChoice): boolean =>
+  Labels?.[choicesLabel]?.split(',').includes(choice) === true
+
+/** Returns the id of the node that has the files of a service's project, if it was deployed on one. */
+export const projectNodeOf = ({ Labels }: ServiceSpec): string | undefined => Labels?.[nodeLabel]
+
+/** Adds the notes to a spec. */
+export function withDeployNotes(spec: ServiceSpec, { choices, node }: DeployNotes): ServiceSpec {
+  const Labels = {
+    ...spec.Labels,
+    ...(choices.length > 0 && { [choicesLabel]: choices.join(',') }),
+    ...(node !== undefined && { [nodeLabel]: node }),
+  }
+  return { ...spec, Labels }
+}
+
+/** Returns the spec with one more choice, as for a flag of `service update`. */
+export function withChoice(spec: ServiceSpec, choice: DeployChoice): ServiceSpec {
+  if (hasChosen(spec, choice)) return spec
+  const choices = [spec.Labels?.[choicesLabel] ?? [], choice].flat().join(',')
+  return { ...spec, Labels: { ...spec.Labels, [choicesLabel]: choices } }
+}
+
+/** Whether a service may have got an update setting by default. Only a site does, so others need no note. */
+export const mayBeDefault = (spec: ServiceSpec, choice: 'start-first' | 'rollback'): boolean =>
+  !hasChosen(spec, choice) &&
+  Object.keys(spec.Labels ?? {}).some((label) => /^(?:mesh\.route$|traefik\.)/.test(label))
+
+/** Whether the user has asked that an old and a new task run side by side. */
+export const choseStartFirst = (spec: ServiceSpec): boolean =>
+  spec.UpdateConfig?.Order === 'start-first' && !mayBeDefault(spec, 'start-first')

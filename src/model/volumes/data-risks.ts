@@ -1,0 +1,114 @@
+// The risks of the kind `data`: changes that would part a service from its data.
+import { hash32 } from '#mesh/base/hash.ts'
+import type { ChangeRisk } from '../access/risk.ts'
+import type { Driver } from '../container-spec.ts'
+import type { ServiceSpec } from '../docker.ts'
+import { nodeById, nodesOf } from '../node.ts'
+import type { ClusterView, VolumeRecord } from '../observed.ts'
+import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
+import { effectiveSpecOf, mountAt } from './anonymous.ts'
+import { classifyMounts, writesData } from './mounts.ts'
+import { isOnSharedStorage, volumesNamed } from './volume.ts'
+import { findUnsatisfied } from '../cluster/constraint.ts'
+import { cleanPath } from '../formats/posix-path.ts'
+import { withKeptFolders } from './kept-folders.ts'
+
+/**
+ * Returns a number that stands for a volume's driver and options, which may hold a password. Other
+ * drivers than `local` need not return the options that they were given, so only their name counts.
+ */
+export function optionsKeyOf({ Name, Options = {} }: Driver): number {
+  const driver = (Name || 'local').replace(/:latest$/, '')
+  const options = Object.entries(driver === 'local' ? Options : {}).map((it) => it.join('='))
+  return hash32(JSON.stringify([driver, ...options.sort()])) >>> 0
+}
+
+/** The key of a volume of the driver `local` without options. */
+const plainOptionsKey = optionsKeyOf({})
+
+/** What to do about a volume that exists with other options. */
+export const otherOptionsRemedy = (name: string): string =>
+  `give the volume another name, or remove its services and then the volume with \`meshctl volume rm ${name}\``
+
+/** Finds the risks of giving a service this spec. It need not exist yet. */
+export function findDataRisks(view: ClusterView, spec: ServiceSpec): ChangeRisk[] {
+  const current = serviceByName(view.catalog, spec.Name)
+  return [
+    ...(current ? replicaRisks(view, current, spec) : []),
+    ...optionRisks(view, current, spec),
+  ]
+}
+
+const dataRisk = (spec: ServiceSpec, source: string, text: string, remedy: string): ChangeRisk => ({
+  kind: 'data',
+  id: `data:${source}:${spec.Labels?.[namespaceLabel] ?? spec.Name}`,
+  text,
+  remedy,
+})
+
+const replicasOf = ({ Mode }: ServiceSpec): number => Mode?.Replicated?.Replicas ?? 1
+
+/** A service that already has several replicas has accepted the risk. */
+function replicaRisks(view: ClusterView, current: ServiceView, spec: ServiceSpec): ChangeRisk[] {
+  if (replicasOf(current.body.Spec) > 1 || replicasOf(spec) <= 1) return []
+
+  // The mounts that a single replica would keep are those that further replicas lack.
+  const single = effectiveSpecOf({ ...current.body, Spec: { ...spec, Mode: { Replicated: {} } } })
+  const mounts = withKeptFolders(view.catalog, current, classifyMounts(single, 1, current.id))
+  const { Constraints = [] } = spec.TaskTemplate.Placement ?? {}
+  const nodes = nodesOf(view.catalog).filter((it) => findUnsatisfied(it, Constraints) === undefined)
+  return mounts.flatMap((mount) => {
+    const { source, target, isPerSlot } = mount
+    if (mount.class !== 'kept' || isPerSlot || !writesData(mount)) return []
+    const own = volumesNamed(view.catalog, source).find(({ body }) =>
+      body.Services.includes(spec.Name),
+    )
+    if (!own?.home || isOnSharedStorage(own.body)) return []
+    // Replicas on one node share its volumes and folders, but no anonymous volume.
+    const isNamed = Boolean(mountAt(spec.TaskTemplate, cleanPath(target))?.Source)
+    if (isNamed && nodes.every(({ id }) => id === own.home)) return []
+
+    const home = nodeById(view.catalog, own.home)?.name ?? 'another node'
+    const text = `further replicas of ${spec.Name} would not share the data in ${target} (${source} on ${home}), and could start empty`
+    const remedy = `keep one replica, or list ${target} in mesh.volume.shared if every node has the data, or in mesh.volume.cache if it may be lost`
+    return dataRisk(spec, source, text, remedy)
+  })
+}
+
+/** A node of meshd 1.2 reports no key. Its record shows only whether the volume is plain. */
+const unknownKeyOf = ({ device, isShared }: VolumeRecord): number[] =>
+  device === undefined && isShared !== true ? [plainOptionsKey] : []
+
+/** An engine keeps the options of a volume that exists, so its node would refuse the task. */
+function optionRisks(
+  { catalog, observed }: ClusterView,
+  current: ServiceView | undefined,
+  spec: ServiceSpec,
+): ChangeRisk[] {
+  const classified = classifyMounts(spec, 1, current?.id)
+  const former = current?.template.settings.Mounts ?? []
+  return (spec.TaskTemplate.ContainerSpec.Mounts ?? []).flatMap((mount, index) => {
+    const { DriverConfig: wanted, Labels } = mount.VolumeOptions ?? {}
+    const before = former.find(({ Source }) => Source === mount.Source)?.VolumeOptions?.DriverConfig
+    // A mount without options takes the volume as it is, unless its stack has just dropped them.
+    const hasDropped = before !== undefined && Labels?.[namespaceLabel] !== undefined
+    if (mount.Type !== 'volume' || (wanted === undefined && !hasDropped)) return []
+    if (JSON.stringify(wanted ?? {}).includes('{{')) return []
+
+    const name = classified[index]?.source ?? ''
+    const homes = volumesNamed(catalog, name).filter(({ home }) => home !== null)
+    const own = homes.find(({ body }) => body.Services.includes(spec.Name))
+    // Another service may have a volume of this name elsewhere, with options of its own.
+    const nodes = own?.home ? [own.home] : [...observed.volumes.keys()]
+    const keys = nodes.flatMap((id) => {
+      const record = observed.volumes.get(id)?.get(name)
+      return record?.exists === true ? (record.optionsKey ?? unknownKeyOf(record)) : []
+    })
+    const differs = (key: number): boolean => key !== optionsKeyOf(wanted ?? {})
+    const isChanged = before === undefined || differs(optionsKeyOf(before))
+    if (keys.length === 0 || !(isChanged ? keys.some(differs) : keys.every(differs))) return []
+
+    const text = `volume ${name} exists with other options than ${spec.Name} asks for, and no task would start on it`
+    return dataRisk(spec, name, text, otherOptionsRemedy(name))
+  })
+}
