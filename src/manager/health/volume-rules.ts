@@ -22,6 +22,7 @@ import { scratchTransferPass } from '../orchestrator/dry-run/dry-run.ts'
 import { pickDestination } from '../transfers/destination.ts'
 import { distinct, gapOf, type DoctorCheck } from './check.ts'
 import { undecided, type Condition, type HealthFacts, type Verdict } from './condition.ts'
+import { findDataRisks } from '#model/volumes/data-risks.ts'
 
 const keptVolumes = (view: ClusterView): VolumeReport[] =>
   reportVolumes(view, findVolumeProblem).filter(({ Kind }) => Kind === 'kept')
@@ -54,7 +55,7 @@ export const volumesCheck: DoctorCheck = {
       })),
     )
     const crowded = servicesOf(view.catalog).flatMap((service) => membersOnOneNode(view, service))
-    const unkept = filesInImageVolumes(examination)
+    const unkept = [...filesInImageVolumes(examination), ...volumesWithOtherOptions(view)]
     return [...lostHomes, ...problems, ...checkTransfers(kept, nowMs), ...crowded, ...unkept].map(
       (finding) => ({
         ...finding,
@@ -83,6 +84,12 @@ export const volumesCheck: DoctorCheck = {
     return counts.length > 0 ? counts.join(', ') : { skipped: 'there is no kept volume' }
   },
 }
+
+/** Finds the services whose next task its node would refuse. A task that runs is left alone. */
+const volumesWithOtherOptions = (view: ClusterView): Finding[] =>
+  servicesOf(view.catalog)
+    .flatMap(({ body }) => findDataRisks(view, body.Spec))
+    .map(({ text, remedy = '' }) => ({ severity: 'warning', nodes: [], what: text, hint: remedy }))
 
 /** Most folders that the note about their other copies names. */
 const maxNotedFolders = 5

@@ -1,7 +1,7 @@
 // The risks of the kind `data`: changes that would part a service from its data.
 import { hash32 } from '#mesh/base/hash.ts'
 import type { ChangeRisk } from '../access/risk.ts'
-import type { Driver } from '../container-spec.ts'
+import type { Driver, Mount } from '../container-spec.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
@@ -26,9 +26,15 @@ export function optionsKeyOf({ Name, Options = {} }: Driver): number {
 /** The key of a volume of the driver `local` without options. */
 const plainOptionsKey = optionsKeyOf({})
 
+/** Returns the driver and the options that a mount asks for, unless those are the defaults. */
+export function wantedDriverOf({ VolumeOptions }: Mount): Driver | undefined {
+  const wanted = VolumeOptions?.DriverConfig
+  return wanted && optionsKeyOf(wanted) !== plainOptionsKey ? wanted : undefined
+}
+
 /** What to do about a volume that exists with other options. */
 export const otherOptionsRemedy = (name: string): string =>
-  `give the volume another name, or remove its services and then the volume with \`meshctl volume rm ${name}\``
+  `use the options that \`docker volume inspect ${name}\` shows on its node, or give the new volume another name`
 
 /** Finds the risks of giving a service this spec. It need not exist yet. */
 export function findDataRisks(view: ClusterView, spec: ServiceSpec): ChangeRisk[] {
@@ -88,10 +94,10 @@ function optionRisks(
   const classified = classifyMounts(spec, 1, current?.id)
   const former = current?.template.settings.Mounts ?? []
   return (spec.TaskTemplate.ContainerSpec.Mounts ?? []).flatMap((mount, index) => {
-    const { DriverConfig: wanted, Labels } = mount.VolumeOptions ?? {}
-    const before = former.find(({ Source }) => Source === mount.Source)?.VolumeOptions?.DriverConfig
+    const wanted = wantedDriverOf(mount)
+    const [before] = former.filter(({ Source }) => Source === mount.Source).map(wantedDriverOf)
     // A mount without options takes the volume as it is, unless its stack has just dropped them.
-    const hasDropped = before !== undefined && Labels?.[namespaceLabel] !== undefined
+    const hasDropped = before !== undefined && mount.VolumeOptions?.Labels?.[namespaceLabel]
     if (mount.Type !== 'volume' || (wanted === undefined && !hasDropped)) return []
     if (JSON.stringify(wanted ?? {}).includes('{{')) return []
 

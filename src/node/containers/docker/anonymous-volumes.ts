@@ -216,11 +216,20 @@ const conflict = ({ Source, Target }: Mount): MeshError =>
     hint: `to take the image's files and leave the data behind, list ${Target} in the label mesh.volume.cache; to keep the data and its old files, mount the volume ${Source} there by its name`,
   })
 
+/** Whether a container's mount is an anonymous volume whose folder has moved into a kept volume. */
+export const isTakenOver = ({
+  Name = '',
+  Source,
+}: {
+  Name?: string | undefined
+  Source: string
+}): boolean => anonymousName.test(Name) && !existsSync(Source)
+
 /** Gives the anonymous volumes that were taken over the names of their kept volumes. The engine does not know those. */
 export function withTakenOverNames(container: ContainerInfo): ContainerInfo {
   const service = container.Labels['mesh.service']
   const Mounts = container.Mounts.map((mount) => {
-    const isTaken = service && anonymousName.test(mount.Name ?? '') && !existsSync(mount.Source)
+    const isTaken = service && isTakenOver(mount)
     return isTaken ? { ...mount, Name: nameForPath(service, cleanPath(mount.Destination)) } : mount
   })
   return { ...container, Mounts }

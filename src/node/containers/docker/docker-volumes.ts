@@ -17,7 +17,7 @@ import type { DockerCalls } from './calls.ts'
 import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
 import { mayBeNameForPath } from '#model/volumes/anonymous.ts'
-import { AnonymousVolumes, withTakenOverNames } from './anonymous-volumes.ts'
+import { AnonymousVolumes, isTakenOver, withTakenOverNames } from './anonymous-volumes.ts'
 
 function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] {
   // The tasks of meshd have Swarm's labels too.
@@ -124,7 +124,8 @@ export class DockerVolumes implements EngineVolumes {
       if (!info || !cgroups.includes(user.id)) continue
 
       // No backup and no move has the files of an image's volume, so they count as those of the folder around it.
-      const ofImage = imageVolumesOf(info)
+      const unkept = info.Mounts.filter((it) => !isTakenOver(it))
+      const ofImage = imageVolumesOf({ ...info, Mounts: unkept })
       const targets = info.Mounts.map((it) => it.Destination).filter((it) => !ofImage.includes(it))
       for (const { Name, Source, Destination: target } of info.Mounts) {
         if ((Name ?? cleanPath(Source)) !== name) continue

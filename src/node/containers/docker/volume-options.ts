@@ -4,7 +4,7 @@ import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { projectPathLabel } from '#model/volumes/anonymous.ts'
-import { optionsKeyOf, otherOptionsRemedy } from '#model/volumes/data-risks.ts'
+import { optionsKeyOf, otherOptionsRemedy, wantedDriverOf } from '#model/volumes/data-risks.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
 import { hasData } from '../../volumes/volume-folder.ts'
 import type { EngineVolumes } from '../engine-volumes.ts'
@@ -19,16 +19,16 @@ export async function requireVolumeOptions(
   volumes: Pick<EngineVolumes, 'inspect'>,
   mounts: readonly Mount[],
 ): Promise<void> {
-  for (const { Type, Source, VolumeOptions: { DriverConfig, Labels } = {} } of mounts) {
-    const stack = Labels?.[namespaceLabel]
-    const asksForOptions =
-      Boolean(DriverConfig?.Name) || Object.keys(DriverConfig?.Options ?? {}).length > 0
-    if (Type !== 'volume' || !Source || !(asksForOptions || stack)) continue
+  for (const mount of mounts) {
+    const { Type, Source, VolumeOptions } = mount
+    const wanted = wantedDriverOf(mount)
+    const stack = VolumeOptions?.Labels?.[namespaceLabel]
+    if (Type !== 'volume' || !Source || !(wanted || stack)) continue
 
     const found = await volumes.inspect(Source)
-    if (found === null || !(asksForOptions || found.labels[namespaceLabel] === stack)) continue
+    if (found === null || !(wanted || found.labels[namespaceLabel] === stack)) continue
     const present = optionsKeyOf({ Name: found.driver, Options: found.options })
-    if (present === optionsKeyOf(DriverConfig ?? {})) continue
+    if (present === optionsKeyOf(wanted ?? {})) continue
     const reason = `volume ${Source} exists with another driver or other options than the service asks for`
     throw new MeshError({ code: 'engine/refused', reason, hint: otherOptionsRemedy(Source) })
   }
