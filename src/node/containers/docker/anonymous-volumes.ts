@@ -6,7 +6,6 @@ import { join } from 'node:path'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import QuickLRU from 'quick-lru'
 import * as z from 'zod'
-import { SerialQueue } from '#mesh/base/fifo.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
@@ -37,7 +36,7 @@ const originSchema = z.object({
 type VolumeOrigin = z.infer<typeof originSchema>
 
 /** The image and the mounts of a container, which need not exist yet. */
-interface VolumeUser {
+interface MountingContainer {
   readonly imageId: string
   readonly reference: string
   readonly mounts: readonly Mount[]
@@ -59,7 +58,7 @@ interface Comparison {
 }
 
 const maxCachedDigests = 100
-const never = new AbortController().signal
+const neverAborted = new AbortController().signal
 
 /** Whether a mount stands for an anonymous volume that the engine fills from the image. */
 const isFilledFromImage = ({ VolumeOptions }: Mount): boolean =>
@@ -70,7 +69,7 @@ const originPath = ({ directory }: VolumePaths): string => join(directory, 'imag
 const writeOrigin = (paths: VolumePaths, origin: VolumeOrigin): Promise<void> =>
   replaceFile(originPath(paths), JSON.stringify(origin))
 
-const userOf = ({ Image, Config, HostConfig }: ContainerInspectInfo): VolumeUser => ({
+const userOf = ({ Image, Config, HostConfig }: ContainerInspectInfo): MountingContainer => ({
   imageId: Image,
   reference: Config.Image,
   mounts: (HostConfig.Mounts ?? []) as readonly Mount[],
@@ -81,7 +80,6 @@ export class AnonymousVolumes {
   readonly #calls: DockerCalls
   readonly #volumes: EngineVolumes
   readonly #reader: FolderReader
-  readonly #queue = new SerialQueue()
   readonly #imageDigests = new QuickLRU<string, FolderDigest>({ maxSize: maxCachedDigests })
 
   constructor(owner: ContainerOwner, calls: DockerCalls, volumes: EngineVolumes) {
@@ -102,7 +100,7 @@ export class AnonymousVolumes {
       const found = await this.#calls.find(() => this.#calls.docker.getImage(image).inspect())
       if (found === null) return
       const user = { imageId: found.Id, reference: image, mounts }
-      const result = await this.#queue.run(() => this.#compare(mount, user))
+      const result = await this.#compare(mount, user)
       if (result?.kind === 'written' && (isUpdate || !result.isSameReference)) throw conflict(mount)
     }
   }
@@ -115,18 +113,18 @@ export class AnonymousVolumes {
   async refresh(info: ContainerInspectInfo): Promise<void> {
     const user = userOf(info)
     for (const mount of user.mounts.filter(isFilledFromImage)) {
-      await this.#queue.run(async () => {
-        const result = await this.#compare(mount, user)
-        if (result?.kind === 'written' && !result.isSameReference) throw conflict(mount)
-        if (result?.kind !== 'unwritten') return
-        if ((await this.#volumes.usersOf([mount.Source ?? ''])).length > 0) throw conflict(mount)
+      const result = await this.#compare(mount, user)
+      if (result?.kind === 'written' && !result.isSameReference) throw conflict(mount)
+      if (result?.kind !== 'unwritten') continue
+      if ((await this.#volumes.usersOf([mount.Source ?? ''])).length > 0) throw conflict(mount)
 
-        // The engine fills an empty volume when it creates a container.
-        await emptyFolder(result.paths.data, never)
-        const source = { image: user.imageId, path: mount.Target, mount }
-        await this.#reader.withContainer(source, () => syncFileSystem(result.paths.data, never))
-        await writeOrigin(result.paths, result.next)
-      })
+      // The engine fills an empty volume when it creates a container.
+      await emptyFolder(result.paths.data, neverAborted)
+      const source = { image: user.imageId, path: mount.Target, mount }
+      await this.#reader.withContainer(source, () =>
+        syncFileSystem(result.paths.data, neverAborted),
+      )
+      await writeOrigin(result.paths, result.next)
     }
   }
 
@@ -143,17 +141,17 @@ export class AnonymousVolumes {
     await this.#volumes.create(name, { labels: VolumeOptions?.Labels })
     const paths = volumePaths(root, name)
     const user = userOf(info)
-    const content = await this.#queue.run(() => this.#digestOfImage(mount, user))
+    const content = await this.#digestOfImage(mount, user)
     await writeOrigin(paths, { epoch, imageId: user.imageId, reference: user.reference, content })
 
     // No link stays behind, because the engine would follow it when it removes the anonymous volume.
-    await setAside(paths, join(paths.directory, setAsideAs), never)
+    await setAside(paths, join(paths.directory, setAsideAs), neverAborted)
     await rename(from.data, paths.data)
-    await syncFileSystem(paths.data, never)
+    await syncFileSystem(paths.data, neverAborted)
   }
 
   /** Returns null if the daemon cannot read the engine's data root. */
-  async #compare(mount: Mount, user: VolumeUser): Promise<Comparison | null> {
+  async #compare(mount: Mount, user: MountingContainer): Promise<Comparison | null> {
     const paths = volumePaths(await this.#volumes.dataRoot(), mount.Source ?? '')
     const marker = await readMarker(paths).catch(() => null)
     if (marker === null) return null
@@ -179,7 +177,7 @@ export class AnonymousVolumes {
     return { ...facts, kind: 'current' }
   }
 
-  async #digestOfImage({ Target: path }: Mount, user: VolumeUser): Promise<FolderDigest> {
+  async #digestOfImage({ Target: path }: Mount, user: MountingContainer): Promise<FolderDigest> {
     const key = `${user.imageId} ${path}`
     const digest =
       this.#imageDigests.get(key) ??
@@ -191,14 +189,15 @@ export class AnonymousVolumes {
   /** Reads no more of a volume than it takes to tell it from the `candidates`. */
   async #digestOfVolume(
     mount: Mount,
-    user: VolumeUser,
+    user: MountingContainer,
     candidates: readonly FolderDigest[],
   ): Promise<FolderDigest> {
     const limit = {
       files: Math.max(...candidates.map(({ files }) => files)),
       bytes: Math.max(...candidates.map(({ bytes }) => bytes)),
     }
-    const unfilled = { ...mount, VolumeOptions: { NoCopy: true } }
+    // At its own target, another `VOLUME` of the image could hide some of its files.
+    const unfilled = { ...mount, Target: '/meshd-volume', VolumeOptions: { NoCopy: true } }
     const source = { image: user.imageId, path: mount.Target, mount: unfilled }
     const found = await this.#reader.digest(source, targetsOf(user), limit)
     const isPartial = found.files > limit.files || found.bytes > limit.bytes
@@ -206,7 +205,7 @@ export class AnonymousVolumes {
   }
 }
 
-const targetsOf = ({ mounts }: VolumeUser): string[] =>
+const targetsOf = ({ mounts }: MountingContainer): string[] =>
   mounts.map(({ Target }) => cleanPath(Target))
 
 const conflict = ({ Source, Target }: Mount): MeshError =>

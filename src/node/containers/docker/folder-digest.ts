@@ -3,9 +3,11 @@
 import { createHash } from 'node:crypto'
 import { posix } from 'node:path'
 import { pipeline } from 'node:stream'
+import { SerialQueue } from '#mesh/base/fifo.ts'
 import type { Mount } from '#model/container-spec.ts'
 import type { DockerCalls } from './calls.ts'
 import { backupCheckLabel, backupCheckLabels, type ContainerOwner } from './container-state.ts'
+import { engineFault } from '../engine-fault.ts'
 
 /** The names and contents of a folder's files and links. Owners, modes, times and empty folders do not count. */
 export interface FolderDigest {
@@ -18,7 +20,7 @@ export interface FolderDigest {
 export interface FolderSource {
   readonly image: string
   readonly path: string
-  /** The volume at that path. Without it, the path has the image's files. */
+  /** A volume whose files count as those of `path`, wherever it is mounted. Without it, the image's do. */
   readonly mount?: Mount
 }
 
@@ -29,6 +31,7 @@ const timeoutMs = 600_000
 export class FolderReader {
   readonly #calls: DockerCalls
   readonly #owner: ContainerOwner
+  readonly #queue = new SerialQueue()
 
   constructor(owner: ContainerOwner, calls: DockerCalls) {
     this.#owner = owner
@@ -36,7 +39,7 @@ export class FolderReader {
   }
 
   /**
-   * Returns the digest of a folder. A missing folder is empty.
+   * Returns the digest of a folder. A folder that an image lacks is empty.
    *
    * @param mountPoints - Empty files at these paths do not count, because the engine creates them.
    * @param limit - Once the folder has more files or bytes, the reading ends with a partial digest.
@@ -48,7 +51,10 @@ export class FolderReader {
   ): Promise<FolderDigest> {
     const read = async (id: string, abortSignal: AbortSignal): Promise<FolderDigest> => {
       const container = this.#calls.docker.getContainer(id)
-      const archive = await container.getArchive({ path: `${source.path}/.`, abortSignal })
+      const archive = await container.getArchive({
+        path: `${source.mount?.Target ?? source.path}/.`,
+        abortSignal,
+      })
       const entries = (await import('tar-stream')).extract()
       pipeline(archive, entries, () => {})
 
@@ -73,12 +79,21 @@ export class FolderReader {
 
     return this.withContainer(source, async (id) => {
       const found = await this.#calls.find((signal) => read(id, signal), timeoutMs)
-      return found ?? { digest: '0', files: 0, bytes: 0 }
+      if (found !== null) return found
+
+      // A prune may have taken the container. That must not make a volume look empty.
+      const isMissing = !source.mount && (await this.#calls.inspectContainer(id)) !== null
+      if (isMissing) return { digest: '0', files: 0, bytes: 0 }
+      throw engineFault('engine/refused', `cannot read the files in ${source.path}`)
     })
   }
 
-  /** Creates a container, calls `use` with its id, and removes it. Calls must not overlap. */
-  async withContainer<T>(
+  /** Creates a container, calls `use` with its id, and removes it. The calls take turns. */
+  withContainer<T>(source: FolderSource, use: (id: string) => Promise<T>): Promise<T> {
+    return this.#queue.run(() => this.#useContainer(source, use))
+  }
+
+  async #useContainer<T>(
     { image, mount }: FolderSource,
     use: (id: string) => Promise<T>,
   ): Promise<T> {
