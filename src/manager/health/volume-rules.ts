@@ -206,11 +206,11 @@ export function lostVolumes(view: ClusterView): Verdict[] {
   const { catalog, observed } = view
   return volumesOf(catalog).flatMap((volume): Verdict[] => {
     const { id, name, home, body } = volume
-    const services = servicesOfVolume(catalog, body)
-    if (home === null || services.length === 0) return []
+    if (home === null) return []
     const record = observed.volumes.get(home)?.get(name)
     const fault = record && findDataFault(volume, record)
-    if (fault === null) return []
+    const services = fault === null ? [] : servicesOfVolume(catalog, body)
+    if (services.length === 0) return []
     const tasks = services.flatMap((service) => tasksOfService(catalog, service.id))
     const isAwaited = tasks.some(({ isRunnable, node }) => isRunnable && node === null)
     const problem = fault === undefined || isAwaited ? null : findVolumeProblem(view, volume)

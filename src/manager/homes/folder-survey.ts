@@ -5,7 +5,7 @@ import type { NodeView } from '#model/node.ts'
 import { newestFirst, runningAtMs, tasksOfService } from '#model/task.ts'
 import { serviceByName, type ServiceView } from '#model/service.ts'
 import { trafficStateOf } from '#model/traffic/state.ts'
-import { isKeptFolder, withKeptFolders } from '#model/volumes/kept-folders.ts'
+import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, volumeRecordOf, type HomeReader } from './home-store.ts'
@@ -27,8 +27,7 @@ export function findFolderHomes(
   const lastNodes = usersOf(reader, volume).map((service) => lastWriteNodeOf(reader, service, name))
   const nestedHomes = reader.volumes
     .all()
-    .filter((it) => isKeptFolder(it.name) && it.name !== name)
-    .filter((it) => containsPath(it.name, name) || containsPath(name, it.name))
+    .filter((it) => name.startsWith(`${it.name}/`) || it.name.startsWith(`${name}/`))
     .map(({ home }) => home)
 
   const criteria: ((node: NodeView) => boolean)[] = [

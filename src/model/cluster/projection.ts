@@ -5,7 +5,7 @@ import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
 import { labelsNamedBy } from '../edge/read/traefik/default-rule.ts'
-import { acceptedWritersLabel } from '../volumes/foreign-writers.ts'
+import { writerLabels } from '../volumes/foreign-writers.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
@@ -214,7 +214,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
   const ruleLabels = extraLabelsOf(catalog)
   const isVisible = (label: string): boolean => {
     if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)
-    if (label.startsWith('mesh.') || [namespaceLabel, acceptedWritersLabel].includes(label)) {
+    if (label.startsWith('mesh.') || [namespaceLabel, ...writerLabels].includes(label)) {
       return true
     }
     return ruleLabels.includes(label) && servesEdge(catalog, worker)

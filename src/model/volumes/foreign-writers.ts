@@ -1,9 +1,14 @@
 // Keeps the first task of a service off data that a container of Swarm, of Compose or of anyone else writes.
+import { formerHostsLabel } from '../cluster/swarm-import.ts'
 import type { ServiceSpec } from '../docker.ts'
+import type { ServiceView } from '../service.ts'
 import type { VolumeView } from './volume.ts'
 
 /** The label that lists the containers beside which a service may start, as `--accept` has named them. */
-export const acceptedWritersLabel = 'meshd.stack.accepted-writers'
+const acceptedWritersLabel = 'meshd.stack.accepted-writers'
+
+/** The labels of a service that its node needs, to decide whether a task waits. */
+export const writerLabels: readonly string[] = [acceptedWritersLabel, formerHostsLabel]
 
 const riskPrefix = 'writer:'
 
@@ -39,10 +44,14 @@ const nextSteps = {
 export function explainForeignWriter(
   writers: readonly ForeignWriter[],
   source: string,
-  labels: Readonly<Record<string, string>>,
+  service: Pick<ServiceView, 'name' | 'labels'> | undefined,
 ): { readonly reason: string; readonly hint: string } | null {
-  const accepted = labels[acceptedWritersLabel]?.split(',') ?? []
-  const first = writers.find(({ name }) => !accepted.includes(name))
+  const accepted = service?.labels[acceptedWritersLabel]?.split(',') ?? []
+  // An imported service has run beside all of them, except its own tasks in the Swarm.
+  const isImported = service?.labels[formerHostsLabel] !== undefined
+  const first = writers.find(
+    ({ name }) => !accepted.includes(name) && (!isImported || name.startsWith(`${service.name}.`)),
+  )
   if (first === undefined) return null
   const { name, owner } = first
   const step = owner === undefined ? `stop it with docker stop ${name}` : nextSteps[owner]

@@ -1,5 +1,5 @@
 // Which services mount a volume, according to their specs.
-import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
 import { isScaledToZero } from '../service-mode.ts'
 import { serviceByName, servicesOf, servingOf, type ServiceView } from '../service.ts'
@@ -32,11 +32,27 @@ const bindMountsOf = memoize(({ id, body }: ServiceView) =>
   classifyMounts(effectiveSpecOf(body), 1, id).filter(({ isBind }) => isBind),
 )
 
+/** What has been derived from a list of services. The kept folders of one depend on the others. */
+const derivedFrom = memoize(
+  (
+    _services: readonly StoredObject[],
+  ): { mounts: WeakMap<ServiceView, ClassifiedMount[]>; uses?: Map<string, VolumeUse[]> } => ({
+    mounts: new WeakMap(),
+  }),
+)
+
 /** Lists the named volumes of a service, and its mounts of kept folders. */
-export const volumeMountsOf = (catalog: CatalogReader, service: ServiceView): ClassifiedMount[] => [
-  ...namedMountsOf(service),
-  ...withKeptFolders(catalog, service, bindMountsOf(service)).filter(({ device }) => device),
-]
+export function volumeMountsOf(
+  catalog: CatalogReader,
+  service: ServiceView,
+): readonly ClassifiedMount[] {
+  const binds = bindMountsOf(service)
+  if (binds.length === 0) return namedMountsOf(service)
+  return derivedFrom(catalog.list('service')).mounts.getOrInsertComputed(service, () => [
+    ...namedMountsOf(service),
+    ...withKeptFolders(catalog, service, binds).filter(({ device }) => device),
+  ])
+}
 
 /** Lists the mounts of a service that `matches` selects. A mount whose source names the slot appears for each slot. */
 export function mountsOfSlots(
@@ -105,9 +121,13 @@ export const deviceInSpecs = (
 export const holdsVolume = ({ service: { mode } }: VolumeUse): boolean => !isScaledToZero(mode)
 
 /** Groups the mounts of all services by the name of the volume. */
-export function usesByName(catalog: CatalogReader): Map<string, VolumeUse[]> {
-  const uses = servicesOf(catalog).flatMap((service) => usesOfService(catalog, service))
-  return Map.groupBy(uses, ({ mount }) => mount.source)
+export function usesByName(catalog: CatalogReader): ReadonlyMap<string, VolumeUse[]> {
+  const derived = derivedFrom(catalog.list('service'))
+  derived.uses ??= Map.groupBy(
+    servicesOf(catalog).flatMap((service) => usesOfService(catalog, service)),
+    ({ mount }) => mount.source,
+  )
+  return derived.uses
 }
 
 /**

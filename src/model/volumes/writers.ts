@@ -12,7 +12,7 @@ import { runningAtMs, tasksOfService, type TaskView } from '../task.ts'
 import { suitsAll } from './claims.ts'
 import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, writesData, type ClassifiedMount } from './mounts.ts'
-import { holdsVolume, namedMountsOf, volumeMountsOf, type VolumeUse } from './users.ts'
+import { holdsVolume, namedMountsOf, usesByName, volumeMountsOf, type VolumeUse } from './users.ts'
 import { volumesNamed } from './volume.ts'
 
 /**
@@ -105,20 +105,26 @@ function haveSameData(
 export function otherWritersOf(catalog: CatalogReader, service: ServiceView): OtherWriter[] {
   const own = Map.groupBy(writtenMountsOf(catalog, service), ({ source }) => source)
   if (own.size === 0) return []
-  return servicesOf(catalog).flatMap((other) =>
-    writtenMountsOf(catalog, other).flatMap((mount) => {
-      const mounts = other.id === service.id ? undefined : own.get(mount.source)
-      if (mounts === undefined) return []
-      if (!haveSameData(catalog, { service, mount }, other)) return []
-      const usage = usageOf(other.body.Spec, mount)
-      const isDuplicate =
-        mounts.some((it) => jsonEqual(usageOf(service.body.Spec, it), usage)) &&
-        isSameImage(service.template.image, other.template.image) &&
-        !namesPeer(service, other) &&
-        !namesPeer(other, service)
-      return { service: other, mount, isDuplicate }
-    }),
+  const uses = usesByName(catalog)
+  const sharing = new Set(
+    [...own.keys()].flatMap((name) => uses.get(name) ?? []).map((it) => it.service.id),
   )
+  return servicesOf(catalog)
+    .filter(({ id }) => sharing.has(id))
+    .flatMap((other) =>
+      writtenMountsOf(catalog, other).flatMap((mount) => {
+        const mounts = other.id === service.id ? undefined : own.get(mount.source)
+        if (mounts === undefined) return []
+        if (!haveSameData(catalog, { service, mount }, other)) return []
+        const usage = usageOf(other.body.Spec, mount)
+        const isDuplicate =
+          mounts.some((it) => jsonEqual(usageOf(service.body.Spec, it), usage)) &&
+          isSameImage(service.template.image, other.template.image) &&
+          !namesPeer(service, other) &&
+          !namesPeer(other, service)
+        return { service: other, mount, isDuplicate }
+      }),
+    )
 }
 
 /** Why a service gets no task: a duplicate of it already writes to its volume. */

@@ -28,7 +28,7 @@ import {
   writeMarkerFile,
   type MarkerFile,
 } from './volume-files.ts'
-import { hasData, identifyData, readFolder } from './volume-folder.ts'
+import { hasData, identifyData, isOtherFolder, readFolder } from './volume-folder.ts'
 import { optionsKeyOf } from '#model/volumes/data-risks.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
@@ -51,8 +51,14 @@ export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch' | 'ta
   foreignWritersOf(source: string, device?: string): Promise<readonly ForeignWriter[]>
   /** Writes the marker, with a new secret. */
   mark(name: string, marker: VolumeMarker): Promise<void>
-  /** Notes in the marker of a valid copy which folder has the data, and that its transfer has succeeded. */
-  confirm(name: string, record: VolumeRecord): Promise<void>
+  /**
+   * Notes in the marker of a valid copy which folder has the data, and that its transfer has succeeded.
+   *
+   * @param parts - The paths in a kept folder that tasks mount, whose folders are noted too.
+   */
+  confirm(name: string, record: VolumeRecord, parts: readonly string[]): Promise<void>
+  /** Whether a path in a kept folder is empty, and is not the folder that had its data. */
+  lacksPart(name: string, path: string): Promise<boolean>
   /**
    * Moves the data to `suffix` beside `_data`, and leaves an empty directory.
    *
@@ -170,13 +176,29 @@ export class DiskVolumes implements LocalVolumes {
     await writeMarker(volumePaths(root, name), marker)
   }
 
-  async confirm(name: string, { device }: VolumeRecord): Promise<void> {
+  async confirm(
+    name: string,
+    { device }: VolumeRecord,
+    mounted: readonly string[] = [],
+  ): Promise<void> {
     const paths = volumePaths(await this.#engine.dataRoot(), name)
     const file = await readMarkerFile(paths)
     if (file === null) return
     const folder = (await identifyData(device ?? paths.data, file.folder)) ?? file.folder
-    if (folder === file.folder && file.isUnconfirmed !== true) return
-    await writeMarkerFile(paths, { marker: file.marker, secret: file.secret, folder })
+    let { parts } = file
+    for (const path of mounted) {
+      const identity = await identifyData(path, parts?.[path])
+      if (identity !== undefined && identity !== parts?.[path])
+        parts = { ...parts, [path]: identity }
+    }
+
+    if (folder === file.folder && parts === file.parts && file.isUnconfirmed !== true) return
+    await writeMarkerFile(paths, { marker: file.marker, secret: file.secret, folder, parts })
+  }
+
+  async lacksPart(name: string, path: string): Promise<boolean> {
+    const file = await readMarkerFile(volumePaths(await this.#engine.dataRoot(), name))
+    return !(await hasData(path)) && isOtherFolder(path, file?.parts?.[path])
   }
 
   async setAside(name: string, suffix: string, signal: AbortSignal): Promise<void> {

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { lstat, open, readFile, rename, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { parseJsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import type { VolumeMarker } from '#model/observed.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
@@ -46,6 +46,8 @@ export interface MarkerFile {
   readonly secret: string
   /** The identity of the folder in which the data was last seen; see `identifyFolder`. */
   readonly folder?: string | undefined
+  /** By path: the same for the folders in a kept folder that tasks mount. Each may be a disk of its own. */
+  readonly parts?: Readonly<Record<string, string>> | undefined
   /**
    * Set while the transfer that wrote the marker is not known to have succeeded. See
    * `VolumeRecord.isUnconfirmed`.
@@ -60,13 +62,14 @@ export interface MarkerFile {
  */
 export async function readMarkerFile(paths: VolumePaths): Promise<MarkerFile | null> {
   const text = await ifExists(readFile(paths.marker, 'utf8'))
-  const { id, epoch, secret, folder, isUnconfirmed } = parseJsonObject(text ?? '') ?? {}
+  const { id, epoch, secret, folder, parts, isUnconfirmed } = parseJsonObject(text ?? '') ?? {}
   if (typeof id !== 'string' || typeof epoch !== 'number') return null
   if (typeof secret !== 'string' || !markerKeyPattern.test(secret)) return null
   return {
     marker: { id, epoch },
     secret,
     folder: typeof folder === 'string' ? folder : undefined,
+    ...(isJsonObject(parts) && { parts: parts as Record<string, string> }),
     isUnconfirmed: isUnconfirmed === true || undefined,
   }
 }

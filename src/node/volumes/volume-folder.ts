@@ -52,6 +52,10 @@ export async function identifyData(path: string, known?: string): Promise<string
   return (await identifyFolder(path, identity)) === identity ? identity : undefined
 }
 
+/** Whether a path no longer leads to the folder that had this identity. False if none was noted. */
+export const isOtherFolder = async (path: string, known: string | undefined): Promise<boolean> =>
+  known !== undefined && known !== (await identifyFolder(path))
+
 /**
  * Reads the marker of an existing volume and looks for its data, and returns the record that
  * `findDataFault` needs.
@@ -65,8 +69,7 @@ export async function readFolder(
   const path = device ?? paths.data
   const file = await readMarkerFile(paths)
   const isFilled = await hasData(path)
-  const isOther =
-    !isFilled && file?.folder !== undefined && file.folder !== (await identifyFolder(path))
+  const isOther = !isFilled && (await isOtherFolder(path, file?.folder))
   const record: VolumeRecord = {
     exists: true,
     hasData: isFilled,

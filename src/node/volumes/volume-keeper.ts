@@ -9,6 +9,7 @@ import type { Mount } from '#model/container-spec.ts'
 import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
+import { namedRemedy } from '#model/remedies.ts'
 import { serviceById } from '#model/service.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { explainForeignWriter, isNewToVolume } from '#model/volumes/foreign-writers.ts'
@@ -64,6 +65,12 @@ const maxInspectionWaitMs = 2_000
  * a node's records.
  */
 const maxUnknownVolumes = 500
+
+/** Lists the writable mounts of a volume, or of a kept folder and of the paths in it. */
+const writtenPathsIn = (name: string, mounts: readonly Mount[]): string[] =>
+  writtenSourcesOf(mounts)
+    .map(cleanPath)
+    .filter((source) => containsPath(name, source))
 
 /**
  * Publishes the records of this node's volumes, answers surveys, and writes the marker of a volume
@@ -139,7 +146,9 @@ export class VolumeKeeper implements TaskVolumes {
       if (volume.body.Setup !== undefined || isHeld(volume)) return { kind: 'wait', reason: '' }
       const fault = findDataFault(volume, result.record)
       if (fault !== null) return { kind: 'wait', reason: formatNodeError(fault) }
-      const reason = await this.#explainOtherWriter(task, mounts, volume, result.record)
+      const reason = await this.#findObstacle(task, mounts, volume, result.record).catch(
+        (error: unknown) => `cannot prepare volume ${volume.name}: ${describeFault(error)}`,
+      )
       if (reason !== null) return { kind: 'wait', reason }
       if (!result.record.hasData) this.#looksLeft.set(volume.name, maxFirstLooks)
       isEmpty ||= !result.record.hasData
@@ -149,30 +158,41 @@ export class VolumeKeeper implements TaskVolumes {
     return check.kind === 'ready' ? { kind: 'ready', isEmpty } : check
   }
 
-  /** Returns why the first task of a service must not write to a volume yet, or null. */
-  async #explainOtherWriter(
+  /**
+   * Returns why a task must not write to a volume yet, or null: a part of its folder is not mounted,
+   * or it is the first task of its service, and another container writes there.
+   */
+  async #findObstacle(
     { serviceId }: TaskView,
     mounts: readonly Mount[],
     volume: VolumeView,
     { device }: VolumeRecord,
   ): Promise<string | null> {
-    if (!isNewToVolume(volume, serviceId)) return null
     const { volumes, catalog } = this.#deps
-    const labels = serviceById(catalog(), serviceId)?.labels ?? {}
-    const sources = writtenSourcesOf(mounts).filter((it) => containsPath(volume.name, it))
-    try {
-      for (const source of sources.map(cleanPath)) {
-        const cause = explainForeignWriter(
-          await volumes.foreignWritersOf(source, device),
-          source,
-          labels,
-        )
-        if (cause !== null) return withRemedy(cause.reason, cause.hint)
+    const service = serviceById(catalog(), serviceId)
+    for (const source of writtenPathsIn(volume.name, mounts)) {
+      if (source !== volume.name && (await volumes.lacksPart(volume.name, source))) {
+        const text = `${source} is empty, and is not the folder that had its data`
+        return formatNodeError({ text, remedy: namedRemedy('mountDisk', volume.name) })
       }
-      return null
-    } catch (error) {
-      return `cannot list the containers of volume ${volume.name}: ${describeFault(error)}`
+      if (!isNewToVolume(volume, serviceId)) continue
+      const cause = explainForeignWriter(
+        await volumes.foreignWritersOf(source, device),
+        source,
+        service,
+      )
+      if (cause !== null) return withRemedy(cause.reason, cause.hint)
     }
+    return null
+  }
+
+  /** Lists the paths in a kept folder to which this node's tasks write through mounts of their own. */
+  #partsOf({ id, name }: VolumeView): string[] {
+    if (!isKeptFolder(name)) return []
+    return tasksOfNode(this.#deps.catalog(), this.#deps.node)
+      .filter(({ isRunnable, body }) => isRunnable && body.KeptVolumes?.includes(id))
+      .flatMap(({ spec }) => writtenPathsIn(name, spec.settings.Mounts ?? []))
+      .filter((path) => path !== name)
   }
 
   /** Inspects a volume again, because its data or its marker has changed. */
@@ -392,7 +412,7 @@ export class VolumeKeeper implements TaskVolumes {
     const isValid = record.marker !== undefined && findDataFault(volume, record) === null
     if (!isValid || body.Setup !== undefined || !(record.hasData || isUnconfirmed)) return record
     try {
-      await volumes.confirm(name, record)
+      await volumes.confirm(name, record, this.#partsOf(volume))
       return confirmed
     } catch (cause) {
       log.warn({ volume: name, reason: describeFault(cause) }, 'cannot update a marker')

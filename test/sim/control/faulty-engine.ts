@@ -188,6 +188,7 @@ export class EngineSession implements ContainerEngine {
       list: () => this.#call(() => disk.list()),
       listFolders: () => this.#call(() => disk.listFolders()),
       foreignWritersOf: (source) => this.#call(() => disk.foreignWritersOf(source)),
+      lacksPart: () => this.#call(() => disk.lacksPart()),
       look: (name) => this.#call(() => disk.look(name)),
       create: (mount) => this.#call(() => disk.create(mount)),
       mark: (name, marker) => this.#call(() => disk.mark(name, marker)),

@@ -96,6 +96,10 @@ export class FakeVolumes implements LocalVolumes {
     return Promise.resolve(this.foreignWriters.get(source) ?? [])
   }
 
+  lacksPart(): Promise<boolean> {
+    return Promise.resolve(false)
+  }
+
   confirm(name: string): Promise<void> {
     const { marker, data } = this.volumes.get(name) ?? {}
     if (marker !== undefined && data) this.#confirmed.add(marker)

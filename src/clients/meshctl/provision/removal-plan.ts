@@ -83,9 +83,9 @@ export const findHomes = (node: ApiNode, volumes: readonly VolumeReport[]): Loss
   volumes
     .filter(({ HomeID, Kind }) => HomeID === node.ID && Kind === 'kept')
     .map(({ Name, Reference }) => ({
-      id: `volume:${Name}`,
+      id: `${isKeptFolder(Name) ? 'bind' : 'volume'}:${Name}`,
       what: `it has the data of volume ${Name}`,
-      hint: isKeptFolder(Name) ? adviseMove(Reference) : `run \`${adviseMove(Reference)}\``,
+      hint: isKeptFolder(Name) ? adviseMove(Name) : `run \`meshctl volume move ${Reference} NODE\``,
     }))
 
 /** Lists the cluster's data on a node that a drain does not move. */

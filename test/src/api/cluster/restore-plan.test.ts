@@ -144,3 +144,15 @@ test('adds missing homes before the services, and sets none back', async () => {
   ])
   assert.deepEqual([second?.map(({ kind }) => kind), more], [['create'], []])
 })
+
+test('a volume whose home is no node of this cluster keeps the name of that node', async () => {
+  const node = { Spec: {}, Description: { Hostname: 'n2' } }
+  const volume = { Name: 'data', Home: 'old', Epoch: 1, Services: [] }
+  const saved = catalogWith(
+    { kind: 'node', id: 'old', claims: [], body: node },
+    { kind: 'volume', id: 'v', claims: [], body: volume },
+  )
+  const { batches } = planRestore(Catalog.empty, await snapshotOf(saved), target)
+  const restored = write(Catalog.empty, batches.flat())
+  assert.deepEqual(getBody(restored, 'volume', 'v')?.RemovedHome, { ID: 'old', Name: 'n2' })
+})

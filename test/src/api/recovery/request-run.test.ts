@@ -98,3 +98,26 @@ test('a home that is lost after the request is named during the wait, and in the
   assert.match(error.join('\n'), lostMember)
   assert.equal(code, 1)
 })
+
+test('a run names the data that it leaves out, and fails until a label has excluded it', async () => {
+  await using cluster = await startWithMembers()
+  const Mounts = [{ Type: 'bind', Source: '/srv/films', Target: '/films' }]
+  const create = (Name: string, labels: object) =>
+    cluster.api.call('POST', '/services/create', {
+      Name,
+      Labels: { [namespaceLabel]: 'db', 'mesh.volume.shared': 'all', ...labels },
+      TaskTemplate: { ContainerSpec: { Image: 'player', Mounts } },
+    })
+
+  await create('db_player', { 'mesh.backup.exclude': '/films' })
+  const decided = await cluster.run('db')
+  assert.match(decided.out, /^left out \/srv\/films of db_player: .* mesh.backup.exclude\n/)
+  assert.equal(decided.code, 0)
+
+  await create('db_scanner', {})
+  for (const args of [['--detach', 'db'], ['db_scanner']]) {
+    const { code, err } = await cluster.run(...args)
+    assert.match(err, /^error: no backup holds \/srv\/films of db_scanner\nwhy: .*shared storage/)
+    assert.equal(code, 1)
+  }
+})

@@ -14,6 +14,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
+import { createVolume } from '#model/volumes/volume.ts'
 import type { EngineVolume } from '#node/containers/engine-volumes.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { isOnSharedFileSystem } from '#node/volumes/mount-table.ts'
@@ -21,7 +22,7 @@ import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
-import { volumeUser } from '#test/support/fakes/fake-volumes.ts'
+import { FakeVolumes, volumeUser } from '#test/support/fakes/fake-volumes.ts'
 
 const self = idOf('a')
 
@@ -144,6 +145,7 @@ test('the innermost and latest mount decides whether a path is shared', () => {
 test('a node without volumes lists them again as soon as events may have been missed', async (context) => {
   const { volumes } = await setUp(context, { driver: 'local', options: {} })
   const list = context.mock.method(volumes, 'list', () => Promise.resolve<string[]>([]))
+  context.mock.method(volumes, 'listFolders', () => Promise.resolve([]))
   const watch = context.mock.method(volumes, 'watch', () => () => {})
   const clock = new FakeClock()
   const { catalog } = new FakeCluster()
@@ -156,4 +158,47 @@ test('a node without volumes lists them again as soon as events may have been mi
   await clock.run(1)
   assert.equal(list.mock.callCount(), 2)
   keeper.close()
+})
+
+test('a kept folder has its marker elsewhere, and is recognized when it or a part is not mounted', async (context) => {
+  const { root, volumes } = await setUp(context, null)
+  const folder = join(root, 'srv/app')
+  const part = join(folder, 'db')
+  assert.deepEqual(await volumes.look(folder, folder), { exists: false, hasData: false })
+  await mkdir(part, { recursive: true })
+  await writeFile(join(part, 'rows'), 'rows')
+  assert.equal((await volumes.look(folder)).exists, false, 'unless the catalog has the folder')
+
+  await volumes.mark(folder, { id: 'v1', epoch: 1 })
+  await volumes.confirm(folder, await volumes.look(folder), [part])
+  assert.deepEqual([await readdir(folder), await volumes.listFolders()], [['db'], [folder]])
+  assert.equal(await volumes.lacksPart(folder, part), false)
+
+  await rename(part, join(root, 'disk'))
+  await mkdir(part)
+  assert.equal(await volumes.lacksPart(folder, part), true)
+  await rename(folder, join(root, 'other-disk'))
+  const lost = { exists: true, hasData: false, isOtherFolder: true, pathKind: 'missing' }
+  assert.partialDeepStrictEqual(await volumes.look(folder), lost)
+})
+
+test('a quiet node inspects no more folders for having many', async () => {
+  const cluster = new FakeCluster()
+  const clock = new FakeClock()
+  const volumes = new FakeVolumes(() => false)
+  for (let site = 0; site < 50; site++) {
+    const body = { Name: `/srv/${site}`, Home: self, Epoch: 1, Services: [] }
+    cluster.apply([createVolume(`v${site}`, body)])
+  }
+  const deps = { node: self, volumes, clock, log: silentLog }
+  const keeper = new VolumeKeeper({ ...deps, catalog: () => cluster.catalog, publish: () => null })
+  keeper.start()
+  keeper.follow()
+  await clock.run(1000)
+
+  const looked: string[] = []
+  volumes.look = (name) => (looked.push(name), Promise.resolve(volumes.recordOf(name)))
+  await clock.run(300_000)
+  keeper.close()
+  assert.deepEqual([looked.length, new Set(looked).size], [50, 50])
 })
