@@ -1,8 +1,9 @@
 // What an operator should know about one home. The doctor, listings and the dashboard show it.
+import { asData, quote } from '#mesh/base/mesh-error.ts'
 import { nodeById } from '../node.ts'
-import type { ClusterView } from '../observed.ts'
+import { taskRecordOf, type ClusterView } from '../observed.ts'
 import { serviceByName } from '../service.ts'
-import { tasksOfService } from '../task.ts'
+import { compareTaskStates, tasksOfNode, tasksOfService, type TaskView } from '../task.ts'
 import { adviseMove, adviseOnStray, restoreCommand } from './advice.ts'
 import { isNodeLost, isNodeStarting, type VolumeCopy } from './copies.ts'
 import { isKeptFolder } from './kept-folders.ts'
@@ -55,6 +56,7 @@ export function findProblems(
   return [
     ...(isExplained ? [] : start),
     ...writers,
+    ...(start.length === 0 ? checkWaitAtHome(view, examined) : []),
     ...(drainWait === undefined ? [] : [drainWait]),
     ...checkSetup(view, examined),
     ...checkStrayCopies(view, examined),
@@ -133,6 +135,30 @@ function checkWriters(
     return [{ Severity: 'warning', Nodes, Problem, Remedy }]
   }
   return []
+}
+
+/** Reports a task that the home holds back, as for a container of Swarm or Compose that writes the data. */
+function checkWaitAtHome(
+  { catalog, observed }: ClusterView,
+  { volume, home, uses }: ExaminedVolume,
+): VolumeFinding[] {
+  const isOnVolume = (task: TaskView): boolean =>
+    !task.hasEnded && task.body.KeptVolumes?.includes(volume.id) === true
+  const reasonOf = (task: TaskView): string => {
+    const record = taskRecordOf(observed, task)
+    return record && compareTaskStates(record.state, 'starting') < 0 ? record.err : ''
+  }
+  const waiting = uses
+    .flatMap(({ service }) => tasksOfService(catalog, service.id))
+    .find((task) => isOnVolume(task) && reasonOf(task) !== '')
+  if (!waiting?.node) return []
+  // The wait for a task that is stopping ends by itself.
+  if (tasksOfNode(catalog, waiting.node).some((it) => !it.hasEnded && !it.isRunnable)) return []
+
+  const { serviceName } = waiting
+  const Problem = `a task of ${serviceName} waits on ${home}: ${quote(asData(reasonOf(waiting)))}`
+  const Remedy = `meshctl service ps --no-trunc ${serviceName} shows the next step`
+  return [{ Severity: 'error', Nodes: [home], Problem, Remedy }]
 }
 
 function checkStart(

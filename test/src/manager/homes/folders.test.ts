@@ -204,3 +204,18 @@ test('a service is new to its data until a task has run there, also after its ta
   cluster.pass()
   assert.equal(isNewToVolume(cluster.volume, successor), true)
 })
+
+test('a task that its home holds back is a problem of the folder', () => {
+  const cluster = withFolder()
+  cluster.removeService('db')
+  cluster.addService('successor', statefulSpec(inFolder))
+  cluster.pass()
+  const task = cluster.tasksOf('successor')[0] ?? assert.fail()
+  cluster.report(task, 'preparing')
+  const reported = cluster.records.get(task.id) ?? assert.fail()
+  const record = { ...reported.record, err: 'container old writes to /srv/db' }
+  cluster.records.set(task.id, { ...reported, record })
+  cluster.pass()
+  const [report] = reportVolumes(cluster.view, findVolumeProblem)
+  assert.match(report?.Problems[0]?.Problem ?? '', /successor waits .*"container old writes/)
+})
