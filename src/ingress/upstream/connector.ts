@@ -169,6 +169,15 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
     this.#handler = handler
   }
 
+  /** Whether the client is among the `PendingRequests`. */
+  get isPending(): boolean {
+    return this.#queuedIn !== null
+  }
+
+  get isDialling(): boolean {
+    return this.#cancelDial !== null
+  }
+
   /**
    * Starts connecting to the upstream of `route`.
    *

@@ -5,6 +5,7 @@ import type { PendingCount } from '#wire/ingress-counts.ts'
 
 /** A request, a TCP connection or a UDP flow that has no connection to a task yet. */
 export interface PendingRequest extends Indexed {
+  readonly isDialling: boolean
   /** Looks for a host again, unless it is dialling. Returns whether it has found a host. */
   retry(): boolean
   /** Fails the request if its time is up at this monotonic time. */
@@ -26,10 +27,16 @@ const paces = {
   releasing: { intervalMs: 10, maxDials: 8 },
 } as const
 
+/** While a task leaves dials unanswered, it gets one more than it has accepted in every such round. */
+const growthRounds = 5
+
 /** The pending requests of one upstream, the oldest first. */
 interface Queue {
   readonly count: { -readonly [Field in keyof PendingCount]: PendingCount[Field] }
   readonly requests: Set<PendingRequest>
+  /** The requests that got a turn, and have not been seen to have a result. */
+  readonly released: Set<PendingRequest>
+  rounds: number
   pace: keyof typeof paces
   cancelRound: () => void
 }
@@ -112,7 +119,14 @@ export class PendingRequests {
   #open(upstream: QueueOwner): Queue {
     const id = upstream.serviceId
     const count = this.#counts.getOrInsert(id, { id, open: 0, ended: 0, waitSumMs: 0 })
-    const queue: Queue = { count, requests: new Set(), pace: 'probing', cancelRound() {} }
+    const queue: Queue = {
+      count,
+      requests: new Set(),
+      released: new Set(),
+      rounds: 0,
+      pace: 'probing',
+      cancelRound() {},
+    }
     this.#queues.set(upstream, queue)
     this.#schedule(queue)
     return queue
@@ -124,12 +138,16 @@ export class PendingRequests {
   }
 
   #runRound(queue: Queue): void {
+    const maxDials = countTurns(queue)
     let dials = 0
     for (const request of queue.requests) {
-      if (request.retry() && ++dials >= paces[queue.pace].maxDials) break
+      if (dials >= maxDials) break
+      if (!request.retry()) continue
+      dials += 1
+      queue.released.add(request)
     }
     // The task that accepted has gone, or the requests that are left cannot use it.
-    if (dials === 0) queue.pace = 'probing'
+    if (dials === 0 && maxDials > 0) queue.pace = 'probing'
 
     // A request that only waits for its turn does not fail.
     if (queue.pace === 'probing') {
@@ -138,4 +156,23 @@ export class PendingRequests {
     }
     if (queue.requests.size > 0) this.#schedule(queue)
   }
+}
+
+/**
+ * Returns how many requests may dial in this round. A full accept queue drops a SYN in silence, so
+ * while dials are unanswered, the connections that were accepted since the last round set the pace.
+ */
+function countTurns(queue: Queue): number {
+  const { released, requests, pace } = queue
+  let accepted = 0
+  for (const request of released) {
+    if (requests.has(request) && request.isDialling) continue
+    released.delete(request)
+    if (!requests.has(request)) accepted += 1
+  }
+
+  const { maxDials } = paces[pace]
+  if (pace === 'probing' || released.size === 0) return maxDials
+  queue.rounds += 1
+  return Math.min(maxDials, accepted + (queue.rounds % growthRounds === 0 ? 1 : 0))
 }
