@@ -35,12 +35,20 @@ export async function printDisruptions(
   const drainDeadlineMs = io.nowMs() + maxDrainWaitMs
   let settledAtMs = io.nowMs() + reportLagMs
   let rows: ServiceDisruption[] = []
+  let endedWaits = 0
   let isAnnounced = isQuiet
   const isSettled = await pollUntil(io, async () => {
     rows = await readDisruptions(session, services, sinceMs)
+    const isLate = io.nowMs() >= drainDeadlineMs
+
+    // The queues are still being released.
+    const endedNow = rows.reduce((sum, row) => sum + row.EndedWaits, 0)
+    if (endedNow > endedWaits && !isLate) settledAtMs = io.nowMs() + reportLagMs
+    endedWaits = endedNow
+
     const open = rows.filter((row) => row.DrainingResponses > 0)
     const draining = open.filter((row) => row.HasStoppingTask && hasShortDrain(row.service))
-    if (draining.length === 0 || io.nowMs() >= drainDeadlineMs) {
+    if (draining.length === 0 || isLate) {
       const hasAllWaits = rows.every((row) => row.EndedWaits >= row.BegunWaits)
       const isComplete = hasAllWaits && open.every((row) => row.HasStoppingTask)
       return isComplete || io.nowMs() >= settledAtMs
@@ -88,10 +96,9 @@ function printDisruption({ io }: Session, row: ServiceDisruption, isQuiet: boole
 
   if (isQuiet) return
   if (row.EndedWaits > 0) {
+    const waits = countOf(Math.max(row.BegunWaits, row.EndedWaits), 'request')
     const seconds = (Math.ceil(row.LongestWaitMs / 100) / 10).toFixed(1)
-    io.out(
-      `${Name}: ${countOf(row.EndedWaits, 'request')} waited for a task, for up to ${seconds} s\n`,
-    )
+    io.out(`${Name}: ${waits} waited for a task, for up to ${seconds} s\n`)
   }
   if (row.HasStoppingTask && open > 0) {
     io.out(`${Name}: old tasks are still sending ${countOf(open, 'response')}\n`)

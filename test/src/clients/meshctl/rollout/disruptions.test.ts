@@ -97,6 +97,14 @@ test('a deploy says how long requests have waited, once their ingresses have rep
   assert.match(out, /^s_web: 12 requests waited for a task, for up to 4\.3 s$/m)
 })
 
+test('it counts the requests of a queue whose release takes long', async (t) => {
+  const { out } = await update(t, (poll) => {
+    const EndedWaits = Math.min(3000, 100 * poll)
+    return { BegunWaits: 3000, EndedWaits, LongestWaitMs: EndedWaits }
+  })
+  assert.match(out, /^s_web: 3000 requests waited for a task, for up to 3\.0 s$/m)
+})
+
 test('a deploy warns of failed requests, and of what a longer drain costs those that wait', async (t) => {
   const figures = { BegunWaits: 3, EndedWaits: 3, FailedRequests: 40, CutResponses: 1 }
   const { err } = await update(t, () => figures)
