@@ -40,6 +40,7 @@ import { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import { ListenerManager } from '../listener/listener-manager.ts'
 import type { BucketTable } from '../middleware/bucket-table.ts'
 import { PeerStatsMap, TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { ConnectingRelays } from '../tcp/connecting-relays.ts'
 import { TcpListener } from '../tcp/tcp-listener.ts'
 import { CredentialStore } from '../tls/credential-store.ts'
 import {
@@ -531,6 +532,7 @@ export class IngressWorker {
       ...common,
       loop,
       http: this.#http,
+      connecting: new ConnectingRelays(this.#deps.clock),
       internalCalls: this.#internalCalls,
       credentials: this.#credentials,
       acceptors: this.#acceptors,

@@ -1,4 +1,3 @@
-// A relay reads nothing from the client until a task has accepted, so a retry loses no data.
 import { BidirectionalCopy, type CopyObserver } from '#platform/io/bidirectional-copy.ts'
 import type {
   ByteStream,
@@ -7,7 +6,7 @@ import type {
   StreamHandler,
 } from '#platform/io/byte-stream.ts'
 import type { IdleTracked } from '#platform/io/idle-timeout.ts'
-import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { Slab } from '#platform/io/loop.ts'
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import type { Permit } from '../limits/permit.ts'
 import type { WaitingDownload } from '../limits/stalled-downloads.ts'
@@ -24,9 +23,13 @@ import { dialWithHandshake, type UpstreamHandshake } from '../upstream/handshake
 import type { ActiveConnections, LoadBalancer } from '../upstream/load-balancer.ts'
 import type { CancelDial, DialRequest } from '../upstream/local-dialer.ts'
 import type { Route } from '../upstream/route-index.ts'
+import { shortWaitMs } from '../upstream/wait-period.ts'
+import type { ConnectingRelays } from './connecting-relays.ts'
+import { ReadAhead, type ReadAheadDeps } from './read-ahead.ts'
 
-export interface RelayDeps extends ConnectorDeps {
-  readonly loop: Loop
+export interface RelayDeps extends ConnectorDeps, ReadAheadDeps {
+  readonly load: ConnectorDeps['load'] & ReadAheadDeps['load']
+  readonly connecting: ConnectingRelays
   readonly dialer: Pick<Dialer, 'dial'>
   readonly balancer: LoadBalancer
   readonly activeConnections: ActiveConnections
@@ -47,7 +50,8 @@ export interface AdmittedClient<Stream = ClientStream> {
 
 /**
  * Proxies one TCP connection: it connects to a task, then copies bytes in both directions. Nothing is
- * read from the client until a task has accepted, so trying another task loses no data.
+ * sent until a task has accepted, so trying another task loses no data. A client that gives up
+ * meanwhile may send the same again, so no task gets its bytes.
  */
 export class Relay
   implements ConnectorHandler<ByteStream>, StreamHandler, CopyObserver, IdleTracked
@@ -59,6 +63,8 @@ export class Relay
   readonly #onFinished: (relay: Relay) => void
   readonly #connector: Connector<ByteStream>
   #copy: BidirectionalCopy | null = null
+  /** Null if a task has accepted at once. */
+  #readAhead: ReadAhead | null = null
   #resolve: (() => Route | undefined) | null = null
   #isFinished = false
 
@@ -83,6 +89,14 @@ export class Relay
       return this.onConnectFailed('exhausted')
     }
     this.#connector.connect(route, this.#deps.balancer, this.client.stream.remoteAddress.host)
+    if (this.#connector.isConnecting) this.#deps.connecting.add(this)
+    if (this.#connector.isPending) this.#startReading()
+  }
+
+  checkClient(nowMs: number): void {
+    this.#startReading()
+    this.#readAhead?.checkQuiet(nowMs)
+    if (this.#isGivenUp) this.reset()
   }
 
   countIdleTicks(): number {
@@ -109,6 +123,8 @@ export class Relay
   onFinished(): void {
     if (this.#isFinished) return
     this.#isFinished = true
+    this.#deps.connecting.delete(this)
+    this.#readAhead?.release()
     this.#connector.close()
     this.#onFinished(this)
   }
@@ -133,9 +149,12 @@ export class Relay
   }
 
   onConnected(upstream: ByteStream): void {
+    this.#deps.connecting.delete(this)
     this.#connector.canaryAttempt?.finish('accepted')
     this.#copy = new BidirectionalCopy({ left: this.client.stream, right: upstream }, this)
-    this.#copy.start()
+    if (this.#isGivenUp) this.reset()
+    else if (this.#readAhead === null) this.#copy.start()
+    else this.#copy.startAfter(this.#readAhead, this.#deps.loop)
   }
 
   onConnectFailed(failure: ConnectFailure): void {
@@ -144,18 +163,39 @@ export class Relay
     this.reset()
   }
 
-  // Called by the client's stream until a task has accepted. The stream is paused, so it delivers
-  // data only just before it reports a reset.
+  // Called by the client's stream until a task has accepted. A paused stream delivers data only just
+  // before it reports a reset.
 
-  onReceive(_stream: ByteStream, slab: Slab): void {
-    this.#deps.loop.release(slab)
+  onReceive(_stream: ByteStream, slab: Slab, offset: number, length: number): void {
+    if (this.#readAhead === null) this.#deps.loop.release(slab)
+    else this.#readAhead.push(slab, offset, length)
   }
 
-  onEnd(): void {}
+  onEnd(): void {
+    if (this.#readAhead !== null) this.#readAhead.hasEnded = true
+    if (this.#isGivenUp) this.reset()
+  }
 
   onDrained(): void {}
 
   onClosed(): void {
     this.onFinished()
+  }
+
+  #startReading(): void {
+    if (this.#readAhead !== null) return
+    const { stream, permit } = this.client
+    this.#readAhead = new ReadAhead(stream, permit, this.#deps)
+    stream.resume()
+  }
+
+  /**
+   * Whether the client has left during an outage. A dial to a distant task is no outage, and must not
+   * lose the bytes of a sender that expects no answer.
+   */
+  get #isGivenUp(): boolean {
+    if (this.#readAhead?.hasLeft !== true) return false
+    const isSlowDial = this.#deps.clock.monotonicMs() - this.#readAhead.beganAtMs >= shortWaitMs
+    return isSlowDial || this.#connector.isPending || this.#connector.waitedMs > 0
   }
 }

@@ -7,7 +7,7 @@
 export const clientClosedRequest = 499
 
 /**
- * How long a client must have waited for its closing to mean that it has given up. An HTTP/1.1 client
+ * How long a client must have waited for its closing to mean that it has given up. A client
  * that half-closes and still wants the response sends its FIN sooner, together with its request.
  */
 export const giveUpGapMs = 100

@@ -1,10 +1,19 @@
 import type { ByteStream, StreamHandler } from './byte-stream.ts'
-import type { CloseCause, Slab } from './loop.ts'
+import type { CloseCause, Loop, Slab } from './loop.ts'
 
 /** Is notified when a `BidirectionalCopy` ends. */
 export interface CopyObserver {
   /** Called when both streams are closed or reset. */
   onFinished(cause: CloseCause): void
+}
+
+/** Input that was read from a stream before its copy began. */
+export interface Backlog {
+  /** The stream's FIN follows the bytes. */
+  hasEnded: boolean
+  /** Appends received bytes, and takes ownership of the slab. */
+  push(slab: Slab, offset: number, length: number): void
+  shift(): Uint8Array | undefined
 }
 
 /**
@@ -21,6 +30,8 @@ export class BidirectionalCopy implements StreamHandler {
   readonly #left: ByteStream
   readonly #right: ByteStream
   readonly #observer: CopyObserver
+  /** What the right stream must get before anything else of the left. Null once it is sent. */
+  #backlog: { readonly input: Backlog; readonly loop: Pick<Loop, 'wrap'> } | null = null
   #openStreams = 2
   #hasActivity = true
   #idleTicks = 0
@@ -38,6 +49,16 @@ export class BidirectionalCopy implements StreamHandler {
     this.#left.setHandler(this)
     this.#right.setHandler(this)
     this.#left.resume()
+    this.#right.resume()
+  }
+
+  /** Starts with what was read from the left stream already. */
+  startAfter(input: Backlog, loop: Pick<Loop, 'wrap'>): void {
+    this.#backlog = { input, loop }
+    this.#left.pause()
+    this.#left.setHandler(this)
+    this.#right.setHandler(this)
+    this.#sendBacklog()
     this.#right.resume()
   }
 
@@ -61,17 +82,22 @@ export class BidirectionalCopy implements StreamHandler {
 
   onReceive(stream: ByteStream, slab: Slab, offset: number, length: number): void {
     this.#hasActivity = true
+    if (this.#backlog !== null && stream === this.#left) {
+      return this.#backlog.input.push(slab, offset, length)
+    }
     if (!this.#other(stream).send(slab, offset, length)) stream.pause()
     if (length >= spliceThresholdBytes) this.#startSplice(stream)
   }
 
   onEnd(stream: ByteStream): void {
     this.#hasActivity = true
-    this.#other(stream).shutdown()
+    if (this.#backlog !== null && stream === this.#left) this.#backlog.input.hasEnded = true
+    else this.#other(stream).shutdown()
   }
 
   onDrained(stream: ByteStream): void {
-    this.#other(stream).resume()
+    if (this.#backlog !== null && stream === this.#right) this.#sendBacklog()
+    else this.#other(stream).resume()
   }
 
   onClosed(stream: ByteStream, cause: CloseCause): void {
@@ -90,6 +116,20 @@ export class BidirectionalCopy implements StreamHandler {
     this.#openStreams = 0
     this.#other(stream).resetAfterFlush()
     this.#observer.onFinished(cause)
+  }
+
+  /** Sends the backlog until the right stream is full. After the backlog, it reads the left again. */
+  #sendBacklog(): void {
+    if (this.#backlog === null) return
+    const { input, loop } = this.#backlog
+    this.#hasActivity = true
+    for (let bytes = input.shift(); bytes !== undefined; bytes = input.shift()) {
+      if (!this.#right.send(loop.wrap(bytes), 0, bytes.length)) return
+    }
+
+    this.#backlog = null
+    if (input.hasEnded) this.#right.shutdown()
+    this.#left.resume()
   }
 
   #startSplice(stream: ByteStream): void {

@@ -1,0 +1,84 @@
+import { giveUpGapMs } from '#model/stats/client-left.ts'
+import type { Clock } from '#mesh/base/clock.ts'
+import type { Backlog } from '#platform/io/bidirectional-copy.ts'
+import type { ClientStream } from '#platform/io/byte-stream.ts'
+import type { Loop, Slab } from '#platform/io/loop.ts'
+import type { Holder, NodeLoad } from '../limits/node-load.ts'
+
+/** What is read of every client. The connection's units of capacity cover it. */
+const freeBytes = 32 * 1024
+/** What is read at most. Beyond `freeBytes` it counts against the node's budget for windows. */
+const maxBytes = 8 * 1024 * 1024
+/** What a chunk costs beside its bytes. It bounds the chunks of a client that sends byte by byte. */
+const chunkCostBytes = 256
+
+export interface ReadAheadDeps {
+  readonly loop: Loop
+  readonly clock: Clock
+  readonly load: Pick<NodeLoad, 'takeWindowMemory' | 'addWindowMemory'>
+}
+
+/**
+ * What a TCP client has sent while it has no task. It is read only because the FIN of a client that
+ * gives up comes after these bytes. A FIN behind more than it holds may be of any age, and so counts
+ * as a half-close.
+ */
+export class ReadAhead implements Backlog {
+  hasEnded = false
+  readonly beganAtMs: number
+  readonly #client: ClientStream
+  readonly #holder: Holder
+  readonly #deps: ReadAheadDeps
+  readonly #chunks: Uint8Array[] = []
+  #costBytes = 0
+  #budgetBytes = 0
+  #receivedAtMs: number
+  /** The connection was seen open `giveUpGapMs` after its last byte. */
+  #wasQuiet = false
+
+  constructor(client: ClientStream, holder: Holder, deps: ReadAheadDeps) {
+    this.#client = client
+    this.#holder = holder
+    this.#deps = deps
+    this.beganAtMs = this.#receivedAtMs = deps.clock.monotonicMs()
+  }
+
+  /** Whether the client has waited, and then closed. A sender that half-closes does so with its bytes. */
+  get hasLeft(): boolean {
+    return this.hasEnded && this.#wasQuiet
+  }
+
+  /** Notes a pause of the client. It asks the kernel, so that a pause of this thread does not count. */
+  checkQuiet(nowMs: number): void {
+    if (this.#wasQuiet || this.hasEnded || nowMs - this.#receivedAtMs < giveUpGapMs) return
+    this.#wasQuiet = this.#client.hasPeerClosed !== true
+  }
+
+  /** Copies the bytes, and pauses the client once there is no room for more. */
+  push(slab: Slab, offset: number, length: number): void {
+    const { loop, clock, load } = this.#deps
+    this.#chunks.push(new Uint8Array(loop.bytesOf(slab).subarray(offset, offset + length)))
+    loop.release(slab)
+    this.#receivedAtMs = clock.monotonicMs()
+    this.#wasQuiet = false
+
+    this.#costBytes += length + chunkCostBytes
+    const missingBytes = this.#costBytes - freeBytes - this.#budgetBytes
+    if (missingBytes <= 0) return
+    const hasRoom = this.#costBytes < maxBytes && load.takeWindowMemory(this.#holder, missingBytes)
+    if (hasRoom) this.#budgetBytes += missingBytes
+    else this.#client.pause()
+  }
+
+  shift(): Uint8Array | undefined {
+    const chunk = this.#chunks.shift()
+    if (chunk === undefined) this.release()
+    return chunk
+  }
+
+  /** Returns its memory to the node. It may be called again. */
+  release(): void {
+    if (this.#budgetBytes > 0) this.#deps.load.addWindowMemory(this.#holder, -this.#budgetBytes)
+    this.#budgetBytes = 0
+  }
+}
