@@ -11,7 +11,7 @@ export interface IngressCapacity {
   readonly bound: CapacityBound
   /** The memory for the large request heads of the process, unless `max-header-memory` is set. */
   readonly headBytes: number
-  /** The bytes by which the HTTP/2 receive windows of all clients may grow. */
+  /** The bytes by which all HTTP/2 receive windows may grow, and that waiting clients may have sent. */
   readonly windowBytes: number
 }
 

@@ -149,6 +149,10 @@ export class Exchange
     return this.#connector.isConnecting || this.#edge?.isWaiting === true
   }
 
+  get isPending(): boolean {
+    return this.#connector.isPending
+  }
+
   /** How long the request has waited for a task. The connector may still have an earlier request's time. */
   get waitedMs(): number {
     return this.#request.attempts === 0 ? 0 : this.#connector.waitedMs

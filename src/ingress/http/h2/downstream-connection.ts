@@ -12,7 +12,7 @@ import type { AcceptedHttpConnection, DownstreamCodec } from '../message/streams
 import { ChunkQueue } from './chunk-queue.ts'
 import { Http2DownstreamStream, type DownstreamSession } from './downstream-stream.ts'
 import { clientPreface, errorCodes, maxInt31, settingIds } from './frame.ts'
-import type { Http2Limits } from './limits.ts'
+import { prereadBytes, type Http2Limits } from './limits.ts'
 import { Http2Session } from './session.ts'
 import { WindowReservation } from './window-growth.ts'
 
@@ -206,6 +206,24 @@ export class Http2DownstreamConnection
     this.#reservation?.takeBack(bytes)
     // Only the end of the connection frees its credit.
     if (!this.isClosed && this.#reservation?.isWasted === true) this.announceShutdown()
+  }
+
+  override get initialReceiveWindowBytes(): number {
+    return Math.min(prereadBytes, this.limits.streamWindowBytes)
+  }
+
+  get isWindowCrowded(): boolean {
+    return this.receiveWindow.isCrowded
+  }
+
+  parkBytes(bytes: number): boolean {
+    if (!this.context.deps.load.takeWindowMemory(this.#ownPermit, bytes)) return false
+    this.releaseWindow(bytes)
+    return true
+  }
+
+  unparkBytes(bytes: number): void {
+    this.context.deps.load.addWindowMemory(this.#ownPermit, -bytes)
   }
 
   recycle(stream: Http2DownstreamStream): void {

@@ -10,7 +10,12 @@ import { encodeLocalReply } from '../h1/response-encoder.ts'
 import { ResponseParser } from '../h1/response-parser.ts'
 import type { DecodedFields } from '../hpack/decoded-fields.ts'
 import type { DownstreamPeer } from '../message/forwarding.ts'
-import { invalidHeadReplies, type DirectResponse, type LocalReply } from '../message/local-reply.ts'
+import {
+  connectFailureReplies,
+  invalidHeadReplies,
+  type DirectResponse,
+  type LocalReply,
+} from '../message/local-reply.ts'
 import type { BodyData, BodyFormat, ResponseHead } from '../message/message.ts'
 import type { DownstreamStream } from '../message/streams.ts'
 import type { FrameReader } from './frame-reader.ts'
@@ -39,6 +44,14 @@ export interface DownstreamSession extends Http2Session {
   /** Whether a stream may enlarge its receive window by `bytes`. It must call `returnWindow` at its end. */
   lendWindow(bytes: number): boolean
   returnWindow(bytes: number): void
+  /**
+   * Moves received bytes that have to wait from the connection's window to the node's budget, so that
+   * they hold up no other stream. Returns false if the budget has no more for this client.
+   */
+  parkBytes(bytes: number): boolean
+  unparkBytes(bytes: number): void
+  /** Whether bytes that wait take more than half of the connection's window. */
+  readonly isWindowCrowded: boolean
   /** Takes back a stream that has ended normally, so that it can carry another request. */
   recycle(stream: Http2DownstreamStream): void
 }
@@ -82,6 +95,8 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
   #state: 'exchange' | 'flushing' | 'lingering' | 'aborting' | 'closed' = 'closed'
   #deadlineMs = Number.POSITIVE_INFINITY
   #ackedAtLastCheck = 0
+  /** The queued bytes of the body for which the connection has its credit back. */
+  #parkedBytes = 0
   #isHeadRequest = false
   #isMalformed = false
   /** The last response head was that of a gRPC call between services. */
@@ -180,6 +195,11 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.session.releaseWindow(frame.length)
     // The reset is still sent, because curl 7.88 sees the end of a stream only after more input.
     if (frame.has(frameFlags.endStream)) this.#finish()
+  }
+
+  override deliver(): void {
+    super.deliver()
+    if (this.#state === 'exchange' && this.body.queuedBytes > 0) this.#park()
   }
 
   onReset(): void {
@@ -306,6 +326,13 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.restartTimeout()
   }
 
+  protected override releaseQueued(bytes: number): void {
+    const parkedBytes = Math.min(bytes, this.#parkedBytes)
+    this.#parkedBytes -= parkedBytes
+    if (parkedBytes > 0) this.#server.unparkBytes(parkedBytes)
+    super.releaseQueued(bytes - parkedBytes)
+  }
+
   protected onSendDrained(): void {
     if (this.#state === 'aborting') return this.reset()
     this.#exchange.onDownstreamDrained()
@@ -319,10 +346,31 @@ export class Http2DownstreamStream extends Http2Stream implements DownstreamStre
     this.#setTimeout(lingerMs)
   }
 
-  /** Doubles the receive window if it limits the upload, and the node has the memory. */
+  /**
+   * Parks the part of the body that no task takes yet. Without memory for that, a pending request is
+   * refused before it would stall its connection. A window that has grown was added to the connection's.
+   */
+  #park(): void {
+    const { limits, context, peer } = this.#server
+    const bytes = Math.min(this.body.queuedBytes, limits.streamWindowBytes) - this.#parkedBytes
+    if (bytes <= 0) return
+
+    if (this.#server.parkBytes(bytes)) this.#parkedBytes += bytes
+    else if (this.#server.isWindowCrowded && this.#exchange.isPending) {
+      context.deps.load.recordRefusal('pending-requests', peer.address)
+      this.#exchange.fail(connectFailureReplies.overloaded)
+    }
+  }
+
+  /**
+   * Opens the receive window once a task takes the body. It then doubles the window if that limits the
+   * upload, and the node has the memory.
+   */
   #growWindow(): void {
     const { context, limits, rttMs, writer } = this.#server
     const { sizeBytes } = this.receiveWindow
+    const missingBytes = limits.streamWindowBytes - sizeBytes
+    if (missingBytes > 0) return this.receiveWindow.grow(missingBytes, writer, this.id)
     if (2 * sizeBytes > limits.maxStreamWindowBytes) return
 
     const { dataBytes } = this.body

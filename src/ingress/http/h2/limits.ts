@@ -48,6 +48,12 @@ export interface Http2Limits {
   readonly settingsFrames: EventRate
 }
 
+/**
+ * The window of a client's stream until a task takes its body. It is small, because it is what a
+ * waiting request holds. A client is still in TCP's slow start when the rest of the window arrives.
+ */
+export const prereadBytes = 64 * 1024
+
 export const defaultHttp2Limits: Http2Limits = {
   maxConcurrentStreams: 250,
   streamWindowBytes: 512 * 1024,

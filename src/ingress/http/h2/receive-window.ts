@@ -22,6 +22,11 @@ export class Http2ReceiveWindow {
     return this.#sizeBytes
   }
 
+  /** Whether more than half of the window was received and not released. */
+  get isCrowded(): boolean {
+    return this.#availableBytes + this.#releasedBytes < this.#sizeBytes / 2
+  }
+
   /** Enlarges the window, and gives the peer the credit for it. */
   grow(bytes: number, writer: FrameWriter, streamId: number): void {
     this.#sizeBytes += bytes

@@ -156,6 +156,11 @@ export abstract class Http2Session<
 
   // Called by the streams.
 
+  /** The receive window with which a stream begins. */
+  get initialReceiveWindowBytes(): number {
+    return this.limits.streamWindowBytes
+  }
+
   addStream(stream: Stream): void {
     this.streams.set(stream.id, stream)
   }
@@ -192,9 +197,9 @@ export abstract class Http2Session<
 
   /** Sends the first SETTINGS frame, and opens the connection's window. */
   protected sendSettings(setting: readonly [id: number, value: number]): void {
-    const { streamWindowBytes, connectionWindowBytes } = this.limits
+    const { connectionWindowBytes } = this.limits
     this.#settingsSentAtMs = this.context.nowMs()
-    this.writer.settings([setting, [settingIds.initialWindowSize, streamWindowBytes]])
+    this.writer.settings([setting, [settingIds.initialWindowSize, this.initialReceiveWindowBytes]])
     const increment = connectionWindowBytes - initialWindowBytes
     if (increment > 0) this.writer.word(frameTypes.windowUpdate, 0, increment)
   }

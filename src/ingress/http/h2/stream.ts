@@ -45,7 +45,7 @@ export abstract class Http2Stream implements SessionStream {
 
   constructor(session: Http2Session) {
     this.session = session
-    this.receiveWindow = new Http2ReceiveWindow(session.limits.streamWindowBytes)
+    this.receiveWindow = new Http2ReceiveWindow(session.initialReceiveWindowBytes)
   }
 
   /** A HEADERS frame has arrived on the open stream. */
@@ -93,7 +93,9 @@ export abstract class Http2Stream implements SessionStream {
       else this.onStreamError(errorCodes.flowControlError, 'DATA exceeds the window')
       return
     }
-    if (length > to - from) this.#releaseWindow(length - (to - from))
+    const paddingBytes = length - (to - from)
+    this.session.releaseWindow(paddingBytes)
+    if (paddingBytes > 0) this.#releaseStreamWindow(paddingBytes)
     if (frame.has(frameFlags.endStream)) this.#onRemoteEnd(null)
     else this.session.deliverLater(this)
   }
@@ -117,7 +119,8 @@ export abstract class Http2Stream implements SessionStream {
     while (this.body.isReadable && !this.#isPaused && this.isReceiverReady) {
       const { dataBytes } = this.body
       const slab = this.body.read(this.session.loop)
-      this.#releaseWindow(this.body.dataBytes - dataBytes)
+      this.releaseQueued(this.body.dataBytes - dataBytes)
+      this.#releaseStreamWindow(this.body.dataBytes - dataBytes)
       this.onBodyData(slab)
     }
     this.#isDelivering = false
@@ -162,8 +165,13 @@ export abstract class Http2Stream implements SessionStream {
   /** Drops received data that was not delivered, and delivers nothing more. */
   protected discardBody(): void {
     this.#isPaused = true
-    this.session.releaseWindow(this.body.queuedBytes)
+    this.releaseQueued(this.body.queuedBytes)
     this.body.clear()
+  }
+
+  /** Returns the connection's credit for bytes that leave the queue of the body. */
+  protected releaseQueued(bytes: number): void {
+    this.session.releaseWindow(bytes)
   }
 
   protected receiveTrailers(
@@ -246,8 +254,7 @@ export abstract class Http2Stream implements SessionStream {
     this.deliver()
   }
 
-  #releaseWindow(bytes: number): void {
-    this.session.releaseWindow(bytes)
+  #releaseStreamWindow(bytes: number): void {
     if (!this.isOpen || this.isRemoteEnded) return
     this.receiveWindow.release(bytes, this.session.writer, this.id)
   }

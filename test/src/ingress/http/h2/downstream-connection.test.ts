@@ -9,6 +9,7 @@ import { errorCodes, frameFlags, frameTypes, maxInt31, settingIds } from '#ingre
 import type { Http2Limits } from '#ingress/http/h2/limits.ts'
 import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { testCapacity } from '../../test-load.ts'
 import { Http2Fixture, send } from './h2-fixture.ts'
 import {
   dataFrame,
@@ -333,6 +334,7 @@ describe('limits', () => {
     const { fixture, client } = await open(t, { connectionWindowBytes: 65_535 })
     // This task never opens its own window, so the proxy soon stops returning credit.
     fixture.route({ silent: await fixture.listen(createServer()) }, { scheme: 'h2c' })
+    fixture.listener.manager.context.deps.load.setCapacity({ ...testCapacity, windowBytes: 0 })
     const data = dataFrame(1, 'x'.repeat(16_384), false)
     client.send(upload, ...repeat(20, () => [data]))
     assert.equal((await client.goAway()).code, errorCodes.flowControlError)
