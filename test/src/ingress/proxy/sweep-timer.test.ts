@@ -16,7 +16,8 @@ async function openIdle(t: TestContext, isHttp2: boolean, { isRemote = false, op
   let requests = 0
   const task = await proxy.tasks.serve((socket) =>
     socket.on('data', () => {
-      if (++requests === 1) socket.write('HTTP/1.1 204 No Content\r\n\r\n')
+      // A byte carries the ACK at once. A delayed ACK would count as progress at any later time.
+      socket.write(++requests === 1 ? 'HTTP/1.1 204 No Content\r\n\r\n' : 'H')
     }),
   )
   if (isRemote) proxy.nodes.set('task', nodeId('far'))
