@@ -37,6 +37,8 @@ export interface FlowClient {
 /** Bounds of the queue that holds a client's first datagrams while the flow connects. */
 const maxPendingDatagrams = 32
 const maxPendingBytes = 64 * 1024
+/** The most datagrams of a single query: a resolver asks for A and AAAA together, and gets two replies. */
+const maxQueryDatagrams = 4
 
 /**
  * Proxies one client's datagrams to a published UDP port. The flow stays with one task for as long as
@@ -45,6 +47,10 @@ const maxPendingBytes = 64 * 1024
 export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   /** A datagram that arrives half a minute late helps nobody. */
   readonly mayWait = false
+  /** Whether the flow may be a single query: it is short, and its client has sent nothing after a reply. */
+  isQuery = true
+  /** The monotonic time of the last datagram while `isQuery`. */
+  activeAtMs = 0
   readonly #client: FlowClient
   readonly #deps: FlowDeps
   readonly #connector: Connector<DatagramStream>
@@ -53,6 +59,8 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   #failedTask: string | undefined
   #pending: Uint8Array[] = []
   #pendingBytes = 0
+  #datagrams = 0
+  #hasReply = false
   #isActive = true
   #idleTicks = 0
 
@@ -67,6 +75,8 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   /** Forwards a datagram from the client, or queues it and connects. */
   forward(bytes: Uint8Array): void {
     this.#isActive = true
+    if (this.#hasReply) this.isQuery = false
+    if (this.isQuery) this.#countDatagram()
     this.#client.traffic.bytesIn += bytes.length
     if (this.#upstream !== null) return this.#send(this.#upstream, bytes)
     this.#enqueue(bytes)
@@ -125,6 +135,8 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
   onDatagram(bytes: Uint8Array): void {
     const { socket, remoteAddress, traffic } = this.#client
     this.#isActive = true
+    this.#hasReply = true
+    if (this.isQuery) this.#countDatagram()
     if (socket.send(bytes, remoteAddress)) traffic.bytesOut += bytes.length
     else traffic.dropped += 1
   }
@@ -142,6 +154,11 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
     if (name === undefined) return listener?.route
     const route = routes.table?.edge?.udp.find(({ entryPoints }) => entryPoints.includes(name))
     return route && routes.routeTo(route.upstream)
+  }
+
+  #countDatagram(): void {
+    this.activeAtMs = this.#deps.clock.monotonicMs()
+    this.isQuery = ++this.#datagrams <= maxQueryDatagrams
   }
 
   #isRouted({ task, generation }: Endpoint): boolean {

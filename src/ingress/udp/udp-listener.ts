@@ -1,12 +1,14 @@
-// Flows use at most half of the descriptors. A full port evicts its least recently used flow.
+// Flows use at most half of the descriptors. A full port evicts a flow, a single query before a session.
 import { IdleTimeout, type IdleTracked } from '#platform/io/idle-timeout.ts'
 import type { Address, ListenSpec } from '#platform/io/loop.ts'
+import type { ListenerOptions } from '#wire/tables/route-table.ts'
 import type { DatagramLoop, DatagramSocket } from '../datagram/datagram-loop.ts'
 import { Permit } from '../limits/permit.ts'
 import type { NodeLoad } from '../limits/node-load.ts'
 import type { ClientKey, ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
+import { FlowTable, type TabledFlow } from './flow-table.ts'
 import { Flow, type FlowDeps } from './flow.ts'
 
 export interface UdpListenerDeps extends FlowDeps {
@@ -19,9 +21,12 @@ export interface UdpListenerDeps extends FlowDeps {
   readonly maxFlows: number
 }
 
-const defaultIdleMs = 60_000
-/** A source with more than this part of a full table loses its flows before any other source does. */
-const heavyShare = 1 / 16
+/** The default idle timeout, as in Swarm's IPVS. */
+const defaultIdleMs = 300_000
+/** The idle timeout of the surplus of single queries, as in the kernel's connection tracking. */
+const queryIdleMs = 30_000
+/** The part of `maxFlows` in which a port keeps single queries, because each may be a quiet client. */
+const keptQueryShare = 1 / 32
 
 /** A bound socket, which receives the clients' datagrams and sends the replies. */
 interface UdpBinding {
@@ -29,8 +34,7 @@ interface UdpBinding {
   readonly socket: DatagramSocket
 }
 
-interface FlowEntry extends IdleTracked {
-  readonly key: string
+interface FlowEntry extends IdleTracked, TabledFlow {
   readonly binding: UdpBinding
   readonly flow: Flow
   readonly clientKey: ClientKey
@@ -42,15 +46,12 @@ export class UdpListener implements PortListener {
   readonly #port: number
   readonly #deps: UdpListenerDeps
   readonly #idleTimeout: IdleTimeout<FlowEntry>
-  /**
-   * The flows, by source address and destination host. The flow with the latest client datagram is
-   * last.
-   */
-  readonly #flows = new Map<string, FlowEntry>()
-  /** The number of flows by `Permit.sourceKey`. */
-  readonly #flowsBySource = new Map<number, number>()
-  /** The source that had the most flows when it last opened one. */
-  #heaviestSource = 0
+  readonly #flows = new FlowTable<FlowEntry>()
+  /** The flows that were single queries when they were last looked at. */
+  readonly #queries = new FlowTable<FlowEntry>()
+  /** How many of them stay for the whole idle timeout. */
+  #maxKeptQueries = 0
+  #cancelTrim: (() => void) | null = null
 
   constructor(port: number, deps: UdpListenerDeps) {
     this.#port = port
@@ -86,12 +87,16 @@ export class UdpListener implements PortListener {
 
   onRoutesChanged(): void {
     const options = this.#deps.routes.listener(this.#port, 'udp')?.options
-    if (options !== undefined) this.#idleTimeout.setIdleMs(options.idleTimeoutMs ?? defaultIdleMs)
+    if (options !== undefined) {
+      this.#idleTimeout.setIdleMs(options.idleTimeoutMs ?? defaultIdleMs)
+      this.#maxKeptQueries = maxKeptQueriesOf(options, this.#deps.maxFlows)
+    }
     for (const { flow } of this.#flows.values()) flow.onRoutesChanged()
   }
 
   stop(): void {
     this.#idleTimeout.stop()
+    this.#cancelTrim?.()
     for (const entry of this.#flows.values()) this.#closeFlow(entry)
   }
 
@@ -99,9 +104,10 @@ export class UdpListener implements PortListener {
     const key = `${from.host} ${from.port} ${binding.localAddress.host}`
     const entry = this.#flows.get(key) ?? this.#openFlow(key, from, binding)
     if (entry === null) return
-    this.#flows.delete(key)
-    this.#flows.set(key, entry)
+    this.#flows.use(entry)
     entry.flow.forward(bytes)
+    if (entry.flow.isQuery) this.#queries.use(entry)
+    else this.#queries.delete(entry)
   }
 
   /**
@@ -125,40 +131,71 @@ export class UdpListener implements PortListener {
 
     // Source addresses can be forged, so a full table evicts a flow instead of rejecting new ones.
     if (this.#flows.size >= maxFlows / 2) this.#evict()
-    this.#countFlow(permit.sourceKey, 1)
     const flow = new Flow({ ...binding, remoteAddress, traffic }, this.#deps)
     const countIdleTicks = (): number => flow.countIdleTicks()
-    const entry = { setIndex: 0, key, binding, flow, clientKey, permit, countIdleTicks }
+    const source = permit.sourceKey
+    const entry = { setIndex: 0, key, source, binding, flow, clientKey, permit, countIdleTicks }
     this.#idleTimeout.add(entry)
+    this.#queries.use(entry)
+    this.#scheduleTrim()
     return entry
   }
 
-  /** Closes the least recently used flow: of the heaviest source if it is heavy, or else of all. */
+  /** Closes the least recently used flow, if possible a single query and one of a heavy source. */
   #evict(): void {
-    const heaviest = this.#heaviestSource
-    const isHeavy = this.#flowsOf(heaviest) > Math.max(1, heavyShare * this.#flows.size)
-    for (const entry of this.#flows.values()) {
-      if (!isHeavy || entry.permit.sourceKey === heaviest) return this.#closeFlow(entry)
+    const source = this.#flows.heavySource
+    // The only queries of a table that sessions fill are those that still await their replies.
+    const hasSurplus = this.#queries.size > this.#deps.maxFlows * keptQueryShare
+    const query = hasSurplus ? this.#oldestQueryOf(source) : undefined
+    const entry = query ?? this.#flows.oldestOf(source)
+    if (entry !== undefined) this.#closeFlow(entry)
+  }
+
+  /** Returns the oldest single query, and forgets those whose task has made them sessions. */
+  #oldestQueryOf(source: number | null): FlowEntry | undefined {
+    for (;;) {
+      const entry = this.#queries.oldestOf(source)
+      if (entry === undefined || entry.flow.isQuery) return entry
+      this.#queries.delete(entry)
     }
   }
 
-  #flowsOf(source: number): number {
-    return this.#flowsBySource.get(source) ?? 0
+  #scheduleTrim(): void {
+    if (this.#queries.size <= this.#maxKeptQueries) return
+    this.#cancelTrim ??= this.#deps.clock.after(queryIdleMs / 4, () => {
+      this.#cancelTrim = null
+      this.#trimQueries()
+      this.#scheduleTrim()
+    })
   }
 
-  #countFlow(source: number, delta: 1 | -1): void {
-    const flows = this.#flowsOf(source) + delta
-    if (flows === 0) this.#flowsBySource.delete(source)
-    else this.#flowsBySource.set(source, flows)
-    if (flows > this.#flowsOf(this.#heaviestSource)) this.#heaviestSource = source
+  /** Closes the surplus of single queries once they have had their time, those of a heavy source first. */
+  #trimQueries(): void {
+    const nowMs = this.#deps.clock.monotonicMs()
+    const heavySource = this.#queries.heavySource
+    const entries = [...this.#queries.values()]
+    const isHeavy = ({ source }: FlowEntry): boolean => source === heavySource
+    const inOrder = [...entries.filter(isHeavy), ...entries.filter((entry) => !isHeavy(entry))]
+
+    for (const entry of inOrder.slice(0, Math.max(0, entries.length - this.#maxKeptQueries))) {
+      if (!entry.flow.isQuery) this.#queries.delete(entry)
+      else if (nowMs - entry.flow.activeAtMs >= queryIdleMs) this.#closeFlow(entry)
+    }
   }
 
   #closeFlow(entry: FlowEntry): void {
-    this.#flows.delete(entry.key)
+    this.#flows.delete(entry)
+    this.#queries.delete(entry)
     this.#idleTimeout.delete(entry)
     this.#deps.limiter.release(entry.clientKey)
-    this.#countFlow(entry.permit.sourceKey, -1)
     entry.permit.release()
     entry.flow.close()
   }
+}
+
+/** A timeout that the operator has set holds for all flows. Within a set limit, no query is kept for long. */
+function maxKeptQueriesOf(options: ListenerOptions, maxFlows: number): number {
+  if (options.idleTimeoutMs !== null) return Infinity
+  const hasLimit = options.maxConnections !== null || options.maxConnectionsPerSource !== null
+  return hasLimit ? 0 : Math.floor(maxFlows * keptQueryShare)
 }

@@ -11,6 +11,7 @@ import { encodeProxyHeader } from '../listener/proxy-protocol.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
 import { createHolderCheck } from './holder-check.ts'
 import type { RouteIndex } from './route-index.ts'
+import { withClientPort } from './source-address.ts'
 
 /** How to speak TLS to a task. */
 export interface UpstreamTls {
@@ -158,7 +159,9 @@ export class LocalDialer {
     const { routes } = this.#deps
     const { task, targetPort, client, proxyProtocol } = request
     const policy = proxyProtocol === 'none' ? routes.sourcePolicyOf(task) : undefined
-    return policy?.sourceFor(targetPort, client.host) ?? routes.gatewayOf(task, host)
+    const source = policy?.sourceFor(targetPort, client.host)
+    if (source === undefined) return routes.gatewayOf(task, host)
+    return request.protocol === 'udp' ? withClientPort(source, client.port) : source
   }
 }
 

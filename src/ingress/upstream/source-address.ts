@@ -10,6 +10,16 @@ import { transparentMark, type TransparentTargets } from '#wire/tables/route-tab
  */
 const unroutable = parseIpv4Blocks(['0.0.0.0/8', '127.0.0.0/8', '224.0.0.0/3'])
 
+/**
+ * The lowest port that a UDP flow shares with its client. While it is bound, no program of this host
+ * can listen on that port, so a client may choose only among the ports that the kernel hands out anyway.
+ */
+const minSharedPort = 32_768
+
+/** Adds a UDP client's own port to its address, so that a later flow looks the same to the task. */
+export const withClientPort = (source: TransparentSource, port: number): TransparentSource =>
+  port < minSharedPort ? source : { ...source, port }
+
 /** Decides for one task which clients keep their address. */
 export class SourcePolicy {
   readonly #ports: ReadonlySet<number>

@@ -136,7 +136,7 @@ export const limitRows: ReadonlyMap<string, LimitRow> = new Map(
     'idle-timeout': {
       description: 'Closes a connection after this time without data',
       defaultValue: 'none',
-      note: '1m for UDP',
+      note: '5m for UDP',
       ...optionalTimeoutOption((idleTimeoutMs) => ({ idleTimeoutMs }), {}),
     },
     'outage-timeout': {

@@ -24,10 +24,18 @@ const buildTable = (unmarkedUid?: number): NftTable => ({
     },
     prerouting: {
       hook: 'type filter hook prerouting priority -150',
-      rules: [`ct mark ${mark} meta mark set ${mark}`],
+      rules: [
+        // The kernel forgets a quiet UDP flow sooner than the ingress does, and its task may send first.
+        `meta l4proto udp ct state new ${ownSocket(unmarkedUid)} ct mark set ${mark}`,
+        `ct mark ${mark} meta mark set ${mark}`,
+      ],
     },
   },
 })
+
+/** Matches a packet for a socket that the ingress has bound to a client's address. */
+const ownSocket = (unmarkedUid?: number): string =>
+  unmarkedUid === undefined ? `socket mark ${mark}` : 'socket transparent 1'
 
 /**
  * Builds the chain that marks the packets of the ingress's transparent sockets, in place of

@@ -120,6 +120,8 @@ export interface TransparentSource {
   readonly address: number
   /** The `SO_MARK` by which the firewall recognises the connection and brings its replies back. */
   readonly mark?: number
+  /** The port to bind if it is free. Otherwise the kernel picks one. */
+  readonly port?: number
 }
 
 /** The process at the other end of a unix socket. Its `pid` is 0 outside this pid namespace. */
@@ -276,23 +278,32 @@ export class Sockets {
     const fd = this.#calls.socket(AF_INET, type | O_NONBLOCK_CLOEXEC, 0)
     if (fd < 0) return null
 
-    const { address, mark } = source
+    const { address, mark, port = 0 } = source
     // If an address of its own is missing, `connect` must fail, and not use another one.
     const option = mark === undefined ? IP_FREEBIND : IP_TRANSPARENT
     const isAllowed = this.#setOption(fd, IPPROTO_IP, option, 1)
     // `connect` then picks the port, which has to be unique only for this client and task.
     if (protocol === 'tcp') this.#setOption(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
 
-    this.#address.fill(0)
-    this.#address[0] = AF_INET
-    for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
     const isMarked =
       mark === undefined ||
       this.#setOption(fd, SOL_SOCKET, SO_MARK, mark) ||
       (isAllowed && this.#isMarkOptional)
-    if (isMarked && this.#calls.bind(fd, this.#scratch.address, 16) === 0) return fd
+    const isBound =
+      isMarked &&
+      ((port !== 0 && this.#bindIpv4(fd, address, port)) || this.#bindIpv4(fd, address, 0))
+    if (isBound) return fd
     this.#calls.close(fd)
     return null
+  }
+
+  #bindIpv4(fd: number, address: number, port: number): boolean {
+    this.#address.fill(0)
+    this.#address[0] = AF_INET
+    this.#address[2] = port >>> 8
+    this.#address[3] = port
+    for (let at = 0; at < 4; at++) this.#address[4 + at] = address >>> (24 - 8 * at)
+    return this.#calls.bind(fd, this.#scratch.address, 16) === 0
   }
 
   /**

@@ -216,13 +216,56 @@ test('dials a task again after it closed the flow, and sends the queued datagram
   assert.deepEqual([traffic().dropped, traffic().failed], [0, 0])
 })
 
-test('closes a flow after a minute without traffic, where replies count as traffic', () => {
+test('closes a flow after five minutes without traffic, where replies count as traffic', () => {
   receive('one', '192.0.2.1')
   receive('one', '192.0.2.2')
-  for (let passed = 0; passed < 80; passed += 10) {
+  for (let passed = 0; passed < 380; passed += 10) {
+    if (passed === 290) assert.equal(traffic().open, 2)
     upstreams[1]?.handler?.onDatagram(Buffer.from('tick'))
     clock.advance(10_000)
   }
   assert.deepEqual([upstreams[0]?.isClosed, upstreams[1]?.isClosed], [true, false])
   assert.equal(traffic().open, 1)
 })
+
+/** Opens a flow with one datagram and its reply. */
+function query(source: string, sourcePort: number): void {
+  receive('query', source, sourcePort)
+  upstreams.at(-1)?.handler?.onDatagram(Buffer.from('reply'))
+}
+
+test('single queries take the place of no quiet session, even of their own source', () => {
+  query('192.0.2.1', 1)
+  receive('again', '192.0.2.1', 1)
+  for (let at = 0; at < 5000; at++) query('192.0.2.1', 2 + at)
+  for (let at = 0; at < 5000; at++) query(`10.0.${at >> 8}.${at & 255}`, 1)
+  clock.advance(200_000)
+  assert.deepEqual([upstreams[0]?.isClosed, traffic().open], [false, 1 + 256])
+})
+
+test('a crowd of single queries ends after 30 s, before the one datagram of another source', () => {
+  query('192.0.2.1', 1)
+  for (let at = 0; at < 1000; at++) query('192.0.2.2', 1 + at)
+  clock.advance(29_000)
+  assert.equal(traffic().open, 1001)
+  clock.advance(10_000)
+  assert.equal(traffic().open, 256)
+
+  clock.advance(160_000)
+  upstreams[0]?.handler?.onDatagram(Buffer.from('push'))
+  assert.deepEqual([upstreams[0]?.isClosed, replies.at(-1)], [false, 'push'])
+})
+
+for (const [options, open] of [
+  [{ maxConnections: 1000 }, 0],
+  [{ idleTimeoutMs: 120_000 }, 500],
+] as const) {
+  test(`with ${JSON.stringify(options)}, ${open} of 500 single queries outlast 30 s`, () => {
+    const endpoints = [endpointOf('a', self)]
+    routes.replace(buildTable(self, { port, protocol: 'udp', endpoints, options }))
+    listener.onRoutesChanged()
+    for (let at = 0; at < 500; at++) query('192.0.2.1', 1 + at)
+    clock.advance(40_000)
+    assert.equal(traffic().open, open)
+  })
+}

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { formatIpv4 } from '#mesh/base/ipv4.ts'
-import { SourcePolicy } from '#ingress/upstream/source-address.ts'
+import { SourcePolicy, withClientPort } from '#ingress/upstream/source-address.ts'
 
 const policy = new SourcePolicy({ ports: [80], subnets: ['10.0.16.0/20', '172.18.0.0/20'] })
 
@@ -25,4 +25,9 @@ test('dials from the gateway if the reply would not pass through it', () => {
 
 test('dials from the gateway on a port that hides addresses', () => {
   assert.equal(sourceOf('203.0.113.9', 81), 'gateway')
+})
+
+test("shares a UDP client's port only if it is an ephemeral one", () => {
+  const ports = [53, 7946, 32_768, 65_535].map((port) => withClientPort({ address: 1 }, port).port)
+  assert.deepEqual(ports, [undefined, undefined, 32_768, 65_535])
 })
