@@ -87,7 +87,8 @@ test('refuses a pair that cannot be served, and accepts one without names as the
 test('a certificate without its issuer does not replace a complete chain', async () => {
   await using cluster = await AcmeCluster.start()
   const clusterId = 'a'.repeat(25)
-  const [ca, other] = [createRootCa(clusterId, Date.now()), createRootCa(clusterId, Date.now())]
+  const ca = createRootCa(clusterId, Date.now())
+  const other = createRootCa(clusterId, Date.now())
   const add = (host: string, chain = '') => {
     const { key } = selfSigned([])
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'der' })
