@@ -33,7 +33,7 @@ import { taskById, tasksOfNode } from '#model/task.ts'
 import { CallRecorder } from '#node/network/calls/call-recorder.ts'
 import { runCommand } from '#node/network/host-command.ts'
 import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
-import { readTaskSockets } from '#node/network/tasks/task-sockets.ts'
+import { readOpenPorts, readTaskSockets } from '#node/network/tasks/task-sockets.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { DockerCalls } from '#node/containers/docker/calls.ts'
@@ -155,7 +155,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       log: options.log.child('agent'),
       engine,
       ...(engine.kind === 'docker' && { secrets, findProcess, oomCounters: kernelOomCounters() }),
-      readListeners: async (pid, address) => (await readTaskSockets(pid, address))?.listeners,
+      readSockets: readTaskSockets,
+      readOpenPorts,
       publish: (key, value) => node.publish(key, value),
       drain: (task, deadlineMs) => {
         const serviceId = taskById(store.view.catalog, task)?.serviceId ?? ''

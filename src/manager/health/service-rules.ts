@@ -13,7 +13,7 @@ import { hasProcess, taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { isInPortRange, parsePortList } from '#model/formats/port-list.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import { serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
-import { portsOfTask } from '#model/task-ports.ts'
+import { isPortOpen, portsOfTask } from '#model/task-ports.ts'
 import {
   holdsSlot,
   hasEndedByItself,
@@ -337,14 +337,27 @@ function pausedTask(
  */
 export const maxListenDelayMs: number = 5 * 60_000
 
-/** Returns the severity and hint for a list of closed target ports. A range may be opened on demand. */
-export function judgeClosedPorts(closed: string): Pick<Condition, 'severity' | 'hint'> {
+/** Returns the severity and hint for a list of closed target ports. A range may be opened on demand, and so may a published port beside an open one. */
+export function judgeClosedPorts(closed: string, servesOthers = false): Pick<Condition, 'severity' | 'hint'> {
   const hint =
     'name the port inside the container, and let the program listen on all addresses, not on 127.0.0.1'
   const ports = new Set(parsePortList(closed))
-  const mayBeOnDemand = ports.size > 0 && [...ports].every((port) => isInPortRange(port, ports))
-  if (mayBeOnDemand) return { severity: 'warning', hint: `unless this is passive FTP, ${hint}` }
+  const isRange = ports.size > 0 && [...ports].every((port) => isInPortRange(port, ports))
+  const mayBeOnDemand = isRange || servesOthers
+  if (mayBeOnDemand)
+    return { severity: 'warning', hint: `unless this is passive FTP, ${hint}` }
   return { severity: 'error', hint }
+}
+
+/** Whether a task of a service has an open TCP port, and lacks no port of a route. */
+export function servesOtherPorts({ catalog, observed }: ClusterView, name: string): boolean {
+  const tasks = tasksOfService(catalog, serviceByName(catalog, name)?.id ?? '')
+  return tasks.filter(isUp).some((task) => {
+    const record = taskRecordOf(observed, task)
+    const isOpen = (port: number): boolean => record !== undefined && isPortOpen(record, port)
+    const { probedPorts, routes } = portsOfTask(task.body)
+    return probedPorts.some(isOpen) && routes.values().every((it) => isOpen(it.TargetPort))
+  })
 }
 
 /** Says where the tasks of a service with a closed target port do listen. Empty if that is not known. */
@@ -387,7 +400,7 @@ function notServing(
   if (!closed || others.some((ports) => ports !== closed)) return null
   const why = describeListeners(view, name)
   const what = `no task of service ${name} listens on port ${closed}`
-  const condition = { ...about, what, why, ...judgeClosedPorts(closed) }
+  const condition = { ...about, what, why, ...judgeClosedPorts(closed, servesOtherPorts(view, name)) }
   // A program that listens elsewhere has finished its start.
   return why === '' ? condition : { ...condition, holdMs: defaultHoldMs }
 }

@@ -30,7 +30,7 @@ import {
   type HealthFacts,
   type Verdict,
 } from './condition.ts'
-import { describeListeners, failingServices, judgeClosedPorts } from './service-rules.ts'
+import { describeListeners, failingServices, judgeClosedPorts, servesOtherPorts } from './service-rules.ts'
 
 /**
  * Reports the ports and routes of a service in one finding with their cause, once for the cluster,
@@ -67,7 +67,7 @@ export function unservedFindings(
     if (closed !== '') {
       const instead = describeListeners(examination.view, service)
       const why = `the tasks of ${service} do not listen on port ${closed}${instead && `; ${instead}`}`
-      return { what, why, ...judgeClosedPorts(closed) }
+      return { what, why, ...judgeClosedPorts(closed, servesOtherPorts(examination.view, service)) }
     }
     if (containers.some((it) => it.service === service)) {
       const hint = 'see why in `docker ps` and `docker logs` on its node'

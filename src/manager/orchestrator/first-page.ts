@@ -6,6 +6,7 @@ import type { ProbeRequest, ProbeRoute } from '#model/docker.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import type { RouterDeclaration } from '#model/edge/declarations.ts'
 import type { LinkedRouter } from '#model/edge/link/linked-router.ts'
+import { guardsOf } from '#model/access/guards.ts'
 import type { Middleware } from '#model/edge/middleware.ts'
 import { isHostName } from '#model/edge/read/mesh-route.ts'
 import type { Matcher } from '#model/edge/route-model.ts'
@@ -24,13 +25,15 @@ interface HostRule {
   /** The name of its router. */
   readonly name: string
   readonly middlewares: readonly Middleware[]
+  /** A password, a login, an allow list or a client certificate decides who may use it. */
+  readonly isGuarded: boolean
   /** The service that declares the router and gets its requests. Null if it forwards elsewhere. */
   readonly target: { readonly serviceId: string; readonly port: number } | null
   readonly scheme: 'http' | 'https' | 'h2c'
 }
 
 /**
- * Lists a request for each port of a service, from the port's first rule that names a host. The entries
+ * Lists a request for each port of a service, from the port's first rule for a page of a host. The entries
  * of `mesh.route` keep their order. Traefik's labels have no order, so the shortest path comes first:
  * `/api` may be 404 in every version, and then says nothing about `/`.
  */
@@ -47,7 +50,7 @@ export function firstPageRequestsOf(catalog: CatalogReader, service: ServiceView
 
   const byPort = Map.groupBy(own, ({ target }) => target?.port ?? 0)
   return [...byPort].flatMap(([TargetPort, ofPort]) => {
-    const [first] = ofPort.toSorted((left, right) => rankOf(left) - rankOf(right))
+    const [first] = ofPort.filter(isPage).toSorted((left, right) => rankOf(left) - rankOf(right))
     if (first === undefined) return []
     const Routes = routesOf(ofPort, rules)
     return {
@@ -58,6 +61,35 @@ export function firstPageRequestsOf(catalog: CatalogReader, service: ServiceView
       ...(Routes.length <= maxRoutes && { Routes }),
     }
   })
+}
+
+/**
+ * Whether a visitor's plain `GET` may ask for a rule's path. A hook often leaves its method, its token
+ * and its password to the proxy, and would run at a request that goes straight to the task.
+ */
+function isPage({ term, isGuarded }: HostRule): boolean {
+  const isExactPath = term.path?.kind === 'path' && term.path.path !== '/'
+  if (isGuarded && isExactPath) return false
+  return term.conditions.every((condition) => matchesPlainGet(condition) !== false)
+}
+
+/**
+ * Whether a `GET` without headers or a query meets a condition. Undefined if that depends on the
+ * host, the path or the client.
+ */
+function matchesPlainGet(condition: Matcher): boolean | undefined {
+  if (condition.kind === 'method') return condition.method.toUpperCase() === 'GET'
+  if ('name' in condition && condition.kind !== 'host') return false
+  if (condition.kind === 'not') {
+    const matches = matchesPlainGet(condition.operand)
+    return matches === undefined ? undefined : !matches
+  }
+  if (!('operands' in condition)) return undefined
+
+  const results = condition.operands.map(matchesPlainGet)
+  const decisive = condition.kind === 'or'
+  if (results.includes(decisive)) return decisive
+  return results.includes(undefined) ? undefined : !decisive
 }
 
 /** Lists the rules of all routers of the edge, in the order of their declarations. */
@@ -73,7 +105,8 @@ const rulesOfLinked = memoize((linked: LinkedRouter): HostRule[] => {
   const { service, router, middlewares, backend, onlyRedirects } = linked
   const member = backend?.members.find(({ serviceId }) => serviceId === service.id)
   const target = member === undefined || onlyRedirects ? null : member
-  return rulesOf(router, { middlewares, target, scheme: backend?.backend.scheme ?? 'http' })
+  const rules = rulesOf(router, { middlewares, target, scheme: backend?.backend.scheme ?? 'http' })
+  return rules.map((rule) => ({ ...rule, isGuarded: guardsOf(linked, rule.term).length > 0 }))
 })
 
 /** Lists the rules of `mesh.route` while the edge is off. Traefik's labels then belong to another proxy. */
@@ -96,7 +129,7 @@ function rulesOf(
   return termsOf(matcher).flatMap((term) => {
     const host = exactHostOf(term)
     if (host === null || !isHostName(host)) return []
-    return { host, path: term.path?.path ?? '/', term, name, ...forwarding }
+    return { host, path: term.path?.path ?? '/', term, name, isGuarded: false, ...forwarding }
   })
 }
 

@@ -33,6 +33,7 @@ import {
   type ProbeResponse,
 } from '../task/probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
+import type { readOpenPorts, readTaskSockets } from '../network/tasks/task-sockets.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import { formatTaskError } from '../task/task-result.ts'
 import { probeBaseline } from './baseline-probe.ts'
@@ -67,11 +68,9 @@ export interface TaskServices extends DriverDeps {
     request: ProbeRequest,
     signal: AbortSignal,
   ) => Promise<ProbeResponse>
-  /**
-   * Returns the addresses on which a container's process listens, as in `TaskSockets.listeners`.
-   * `address` is the container's IPv4 address.
-   */
-  readonly readListeners?: (pid: number, address: string) => Promise<readonly string[] | undefined>
+  /** Reads the sockets of a container's process, whose IPv4 address is `address`. */
+  readonly readSockets?: typeof readTaskSockets
+  readonly readOpenPorts?: typeof readOpenPorts
   /** Finds the main process of a running container; null if it is not visible. */
   readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
   /** The overlay networks of this node. Absent if the engine ignores networks. */
@@ -666,11 +665,15 @@ export class TaskController {
 
   /** Probes the next ports once, and tells the machine. */
   async #probeBatch(round: number): Promise<void> {
-    const { probe, readListeners } = this.#deps
+    const { probe, readSockets, readOpenPorts } = this.#deps
+    const owner = this.#machine.ownNetwork
+    const openPorts = owner && (await readOpenPorts?.(...owner))
+
+    // A program may accept only one connection, so a probe connects only if it cannot see the sockets.
     const targets = this.#machine.probeTargets
     const accepted: number[] = []
     const connections = targets.map(async ({ port, address, request }) => {
-      if (address && !request && (await probe(address))) accepted.push(port)
+      if (address && !request && !openPorts && (await probe(address))) accepted.push(port)
     })
     await Promise.all(connections)
 
@@ -684,9 +687,13 @@ export class TaskController {
     }
 
     const refused = targets.map(({ port }) => port).filter((port) => !accepted.includes(port))
-    const owner = refused.length > 0 && round % probesPerListing === 0 && this.#machine.ownNetwork
-    const listeners = owner && readListeners ? await readListeners(...owner) : undefined
-    this.#step({ kind: 'probed', accepted, refused, failedRequest, listeners })
+    const isListingDue = refused.length > 0 && round % probesPerListing === 0
+    const hasNewPort = refused.some((port) => openPorts?.has(port))
+    const sockets = owner && (isListingDue || hasNewPort) ? await readSockets?.(...owner) : null
+    const hasClients = sockets?.connections.some(({ client }) => !client.startsWith('127.')) ?? true
+    const listing = openPorts ? { openPorts, hasClients } : undefined
+    const { listeners } = sockets ?? {}
+    this.#step({ kind: 'probed', accepted, refused, failedRequest, listeners, listing })
   }
 
   async #sendRequest(address: string, request: ProbeRequest): Promise<ProbeResponse> {

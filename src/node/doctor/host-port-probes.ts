@@ -18,7 +18,10 @@ interface ListedContainer {
   readonly Ports: readonly { IP?: string; PublicPort?: number; Type: string }[] | null
 }
 
-/** Connects to the host-mode TCP ports of this node's running tasks, over IPv4. */
+/**
+ * Connects to the lowest host-mode TCP port of each running task of this node, over IPv4. A further
+ * port may open only on demand, for one client.
+ */
 export async function probeHostPorts(parts: ObservedParts): Promise<PortObservation[]> {
   const { view, node, clock, readEngine } = parts
   const portsByContainer = (): ReadonlyMap<string, readonly number[]> => {
@@ -51,7 +54,10 @@ export async function probeHostPorts(parts: ObservedParts): Promise<PortObservat
   )
 
   const ownAddress = ownAddressOf(parts)
-  const probes = bindings.slice(0, maxProbedPorts).map(async ({ Id, IP, port, service }) => {
+  const lowest = [...Map.groupBy(bindings, ({ Id }) => Id).values()].flatMap((ofTask) =>
+    ofTask.toSorted((left, right) => left.port - right.port).slice(0, 1),
+  )
+  const probes = lowest.slice(0, maxProbedPorts).map(async ({ Id, IP, port, service }) => {
     const error = await probeTcpConnect(
       formatHostPort({ host: IP === '0.0.0.0' ? ownAddress : IP, port }),
     )

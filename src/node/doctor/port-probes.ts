@@ -115,6 +115,10 @@ export const wakesService = (listener: ListenerConfig | undefined): boolean =>
   listener.protocol === 'tcp' &&
   listener.options.protocol !== 'http'
 
+/** Whether a connection would be passed to a closed target port, which may be waiting for one client only. */
+const mayOpenOnDemand = (listener: ListenerConfig | undefined): boolean =>
+  listener?.closedTargets?.isFallback === true && listener.options.protocol !== 'http'
+
 /** Reports this node's published ports, and connects to each TCP port and to a task behind it. */
 export async function probePublishedPorts(parts: ObservedParts): Promise<PortObservation[] | null> {
   const ports = parts.ingressPorts()
@@ -126,7 +130,8 @@ export async function probePublishedPorts(parts: ObservedParts): Promise<PortObs
   const probes = probed.map(async (port, at) => {
     await sleep(parts.clock, at * portIntervalMs)
     const listener = listeners.get(nameOf(port))
-    const connected = wakesService(listener) ? null : connectLocally(port, missing)
+    const connected =
+      wakesService(listener) || mayOpenOnDemand(listener) ? null : connectLocally(port, missing)
     const open = listener?.closedTargets?.isFallback === true ? [] : (listener?.endpoints ?? [])
     return [port, await Promise.all([connected, connectToTask(parts, open)])] as const
   })
@@ -231,7 +236,7 @@ export async function probePeerPorts(parts: ObservedParts): Promise<NodeObservat
   const listeners = [...entryPointListeners(catalog, peer.id), ...(published ?? [])]
     .toSorted((left, right) => left.port - right.port)
     .filter(({ protocol, options }) => protocol === 'tcp' && options.listen.length === 0)
-    .filter((listener) => !wakesService(listener))
+    .filter((listener) => !wakesService(listener) && !mayOpenOnDemand(listener))
     .slice(0, maxProbedPorts)
 
   const probes = listeners.map(async (listener, at) => {

@@ -17,12 +17,33 @@ const maxPauseMs = 60_000
  */
 const pausePerAge = 1 / 20
 
+/** After a socket has listened for this long, its port was not opened for one client. */
+const steadyMs = 10 * 60_000
+
+/** What a task's sockets show. */
+export interface PortListing {
+  /** The TCP ports that accept connections, each with the inode of its socket. */
+  readonly openPorts: ReadonlyMap<number, number>
+  /** Whether a client is connected, or was a moment ago. */
+  readonly hasClients: boolean
+}
+
+/** A socket that may listen for one client only. */
+interface RecentListener {
+  readonly inode: number
+  readonly sinceMs: number
+  /** How long it must listen before its port counts as open. */
+  readonly delayMs: number
+}
+
 /**
- * Tracks which TCP target ports of one task have accepted a connection. A port is probed until it
- * accepts once, and never again: later failures are for the ingress and the health check to handle.
+ * Tracks which TCP target ports of one task are open. Later failures of an open port are for the
+ * ingress and the health check to handle.
  *
- * A range of closed ports beside an open port may be opened on demand, for one connection each, as
- * in passive FTP. Such a port must accept twice in a row, and `stopProbingRanges` ends its probes.
+ * A port beside an open port may be opened on demand, for one connection each, as in passive FTP. It
+ * must stay closed, or the next update would wait for it. `recordListing` tells such a port by its
+ * sockets. Where they are not visible, a port of a range must accept twice in a row. In both cases,
+ * `stopProbingRanges` ends the probes of closed ranges.
  */
 export class PortReadiness {
   /** Where the task was last seen to listen; see `TaskSockets.listeners`. */
@@ -33,6 +54,10 @@ export class PortReadiness {
   /** Closed ports that are no longer probed. */
   readonly #onDemand = new Set<number>()
   readonly #acceptedOnce = new Set<number>()
+  readonly #recent = new Map<number, RecentListener>()
+  /** The ports that a change of the spec has added. The task may have listened on them for long. */
+  readonly #added = new Set<number>()
+  #firstOpenAtMs: number | null = null
   #awaited: readonly number[]
   #probedInSweep = 0
 
@@ -52,7 +77,7 @@ export class PortReadiness {
   }
 
   get hasPortToProbe(): boolean {
-    return this.#closed.size > this.#onDemand.size
+    return this.#closed.size > this.#onDemand.size || this.#recent.size > 0
   }
 
   get hasOpenPort(): boolean {
@@ -106,13 +131,16 @@ export class PortReadiness {
    */
   follow(probed: readonly number[], awaited: readonly number[]): boolean {
     const kept = new Set(probed)
-    for (const ports of [this.#closed, this.#onDemand]) {
-      for (const port of ports) if (!kept.has(port)) ports.delete(port)
+    for (const ports of [this.#closed, this.#onDemand, this.#recent]) {
+      for (const port of ports.keys()) if (!kept.has(port)) ports.delete(port)
     }
     this.#awaited = awaited
 
     const added = kept.difference(this.#open).difference(this.#closed)
-    for (const port of added) this.#closed.add(port)
+    for (const port of added) {
+      this.#closed.add(port)
+      this.#added.add(port)
+    }
     return added.size > 0
   }
 
@@ -130,6 +158,49 @@ export class PortReadiness {
     this.#probedInSweep += refused.length
   }
 
+  /**
+   * Records the task's sockets. A port that opens while another port has clients counts as open only
+   * once it has listened for as long as it took to open. It is closed again if its socket is brief.
+   *
+   * @param asked - The ports that only the response to a request can open.
+   */
+  recordListing(
+    { openPorts, hasClients }: PortListing,
+    asked: readonly number[],
+    nowMs: number,
+  ): void {
+    const hasSeveralPorts = this.#closed.size + this.#open.size > 1
+    const lateMs = hasClients && this.hasOpenPort ? nowMs - (this.#firstOpenAtMs ?? nowMs) : 0
+
+    for (const [port, { inode }] of this.#recent) {
+      if (openPorts.get(port) === inode) continue
+      this.#recent.delete(port)
+      // A server that has reloaded is still open.
+      if (!openPorts.has(port) && this.#open.delete(port)) this.#closed.add(port)
+    }
+
+    for (const [port, inode] of openPorts) {
+      if (!this.#closed.has(port) || asked.includes(port) || this.#recent.has(port)) continue
+      const isExpected = !hasSeveralPorts || this.#awaited.includes(port) || this.#added.has(port)
+      if (isExpected) this.#markOpen(port)
+      else this.#recent.set(port, { inode, sinceMs: nowMs, delayMs: Math.min(lateMs, steadyMs) })
+    }
+
+    for (const [port, { sinceMs, delayMs }] of this.#recent) {
+      if (nowMs - sinceMs >= delayMs) this.#markOpen(port)
+      if (nowMs - sinceMs >= steadyMs) this.#recent.delete(port)
+    }
+    if (this.hasOpenPort) this.#firstOpenAtMs ??= nowMs
+    // A listing covers all ports.
+    this.#probedInSweep = this.#closed.size
+  }
+
+  #markOpen(port: number): void {
+    this.#closed.delete(port)
+    this.#onDemand.delete(port)
+    this.#open.add(port)
+  }
+
   /** Stops probing closed ranges, because a probe would consume a listener meant for a client. */
   stopProbingRanges(): void {
     // Wait for the end of the sweep, or some ports that listen would never be probed.
@@ -140,7 +211,7 @@ export class PortReadiness {
   /** How long to wait before the next batch, `ageMs` after the container started. */
   pauseMs(ageMs: number): number {
     if (!this.#isSweepComplete) return minPauseMs
-    const batches = Math.ceil(this.#closed.size / maxBatchSize)
+    const batches = Math.max(1, Math.ceil(this.#closed.size / maxBatchSize))
     const limitMs = Math.min(maxPauseMs, batches * maxPausePerBatchMs)
     return Math.max(minPauseMs, Math.min(limitMs, Math.round(ageMs * pausePerAge)))
   }

@@ -3,6 +3,7 @@ import type { ContainerStatus } from '#model/container-status.ts'
 import type { DesiredState, ProbeRequest } from '#model/docker.ts'
 import type { TaskRecord } from '#model/observed.ts'
 import type { FailedProbeRequest } from './probe-response.ts'
+import type { PortListing } from './port-readiness.ts'
 
 /** An event for one task: a change in the catalog, in its container, or the result of an effect. */
 export type TaskInput =
@@ -47,6 +48,8 @@ export type TaskInput =
       readonly failedRequest?: FailedProbeRequest | undefined
       /** Where the task listens, if that was read anew. */
       readonly listeners?: readonly string[] | undefined
+      /** If the task's sockets are visible, they decide about the ports without a request. */
+      readonly listing?: PortListing | undefined
     }
   /** The published ports changed in a way that needs no new container. */
   | {

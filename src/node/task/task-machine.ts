@@ -204,7 +204,7 @@ export class TaskMachine {
   /** The next ports to probe. */
   get probeTargets(): readonly PortProbeTarget[] {
     const address = this.#container?.address
-    const requests = this.#awaitedRequests.filter((request) => !isUnansweredByBoth(request))
+    const requests = this.#requestsToSend
     return this.#ports.batch.map((port) => ({
       port,
       address: address ? targetAt(address, port) : undefined,
@@ -260,9 +260,8 @@ export class TaskMachine {
 
       case 'probed':
         if (!this.shouldProbe) return []
-        this.#ports.record(input.accepted, input.refused)
+        this.#recordPorts(input, nowMs)
         this.#recordRequest(input.failedRequest, nowMs)
-        if (input.listeners) this.#ports.listeners = input.listeners
         return this.#checkPorts(nowMs)
       case 'ports-changed':
         return this.#onPortsChanged(input, nowMs)
@@ -350,6 +349,18 @@ export class TaskMachine {
     if (!request || !hasStatus || this.#awaitedRequests.length === 0) return {}
     const overdue = this.#isRefusalOverdue && { isOverdue: true as const }
     return { failedProbe: { port: request.TargetPort, status: response, ...overdue } }
+  }
+
+  #recordPorts(probed: Extract<TaskInput, { readonly kind: 'probed' }>, nowMs: number): void {
+    const { accepted, refused, listeners, listing } = probed
+    const asked = this.#requestsToSend.map(({ TargetPort }) => TargetPort)
+    this.#ports.record(accepted, refused)
+    if (listing) this.#ports.recordListing(listing, asked, nowMs)
+    if (listeners) this.#ports.listeners = listeners
+  }
+
+  get #requestsToSend(): ProbeRequest[] {
+    return this.#awaitedRequests.filter((request) => !isUnansweredByBoth(request))
   }
 
   /** Keeps the outcome of a batch's requests, and times a series of 404 and 500. */

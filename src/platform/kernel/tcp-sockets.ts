@@ -1,4 +1,4 @@
-// The TCP connections of this network namespace (sock_diag(7)). Every function throws `KernelError`.
+// The TCP sockets of this network namespace (sock_diag(7)). Every function throws `KernelError`.
 
 import { findAttribute, requestNetlink } from './netlink.ts'
 
@@ -8,7 +8,9 @@ const IPPROTO_TCP = 6
 const SOCK_DIAG_BY_FAMILY = 20
 const SOCK_DESTROY = 21
 const INET_DIAG_INFO = 2
+const INET_DIAG_SKV6ONLY = 11
 const TCP_ESTABLISHED = 1
+const TCP_LISTEN = 10
 /** The sizes of `struct inet_diag_sockid` and `struct inet_diag_msg`. */
 const idBytes = 48
 const messageBytes = 72
@@ -40,24 +42,56 @@ export interface EstablishedSocket {
 
 /** Lists the established connections over IPv4, also those of dual-stack sockets. */
 export const listEstablished = (): EstablishedSocket[] =>
+  dumpSockets(TCP_ESTABLISHED).flatMap((payload) => parseSocket(payload) ?? [])
+
+/** A TCP socket that accepts connections over IPv4. */
+export interface ListeningSocket {
+  /** `0.0.0.0` if it listens on all addresses. */
+  readonly address: string
+  readonly port: number
+  readonly inode: number
+}
+
+/** Lists the sockets that listen for IPv4, also dual-stack ones. */
+export const listListening = (): ListeningSocket[] =>
+  dumpSockets(TCP_LISTEN).flatMap((payload) => parseListener(payload) ?? [])
+
+const dumpSockets = (state: number): Buffer[] =>
   [AF_INET, AF_INET6].flatMap((family) =>
     requestNetlink(
       { protocol: 'sockets', type: SOCK_DIAG_BY_FAMILY, mode: 'dump', maxMessages: maxSockets },
-      [requestHeader(family), Buffer.alloc(idBytes)],
-    ).flatMap((payload) => parseSocket(payload) ?? []),
+      [requestHeader(family, state), Buffer.alloc(idBytes)],
+    ),
   )
 
 /** Aborts a connection, as `ss --kill` does. The kernel needs `CONFIG_INET_DIAG_DESTROY`. */
 export function destroySocket({ family, id }: EstablishedSocket): void {
   requestNetlink({ protocol: 'sockets', type: SOCK_DESTROY, mode: 'single' }, [
-    requestHeader(family),
+    requestHeader(family, TCP_ESTABLISHED),
     id,
   ])
 }
 
 /** Builds `struct inet_diag_req_v2` up to the socket's id. */
-const requestHeader = (family: number): Buffer =>
-  Buffer.of(family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0, 1 << TCP_ESTABLISHED, 0, 0, 0)
+function requestHeader(family: number, state: number): Buffer {
+  const header = Buffer.of(family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0, 0, 0, 0, 0)
+  header.writeUInt32LE(1 << state, 4)
+  return header
+}
+
+function parseListener(payload: Buffer): ListeningSocket | null {
+  const isIpv6 = payload.readUInt8() === AF_INET6
+  const source = payload.subarray(messageAt.source, messageAt.source + (isIpv6 ? 16 : 4))
+  const isIpv6Only = findAttribute(payload.subarray(messageBytes), INET_DIAG_SKV6ONLY)?.[0] === 1
+  const isMapped = source.subarray(0, -4).equals(ipv4MappedPrefix)
+  if (isIpv6 && !isMapped && (isIpv6Only || source.some((byte) => byte !== 0))) return null
+
+  return {
+    address: source.subarray(-4).join('.'),
+    port: payload.readUInt16BE(messageAt.id),
+    inode: payload.readUInt32LE(messageAt.inode),
+  }
+}
 
 function parseSocket(payload: Buffer): EstablishedSocket | null {
   const family = payload.readUInt8()

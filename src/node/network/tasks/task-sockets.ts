@@ -2,6 +2,9 @@
 import { createReadStream } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
+import { listListening } from '#platform/kernel/tcp-sockets.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 import { parseProcAddress } from '#platform/runtime/host-routes.ts'
 
@@ -53,8 +56,7 @@ const openStates = new Set(['01', '03', '08'])
  */
 export async function readTaskSockets(pid: number, address: string): Promise<TaskSockets | null> {
   const dir = `/proc/${pid}/net`
-  const addresses = await readFile(`${dir}/fib_trie`, 'latin1').catch(() => '')
-  if (!addresses.includes(` ${address}\n`)) return null
+  if (!(await hasAddress(pid, address))) return null
   // To list a table, the kernel walks that of the whole machine, which takes milliseconds.
   const counts = ['sockstat', 'sockstat6'].map((name) => readProcFile(`${dir}/${name}`)).join('')
   const tables = ['tcp', 'tcp6', 'udp', 'udp6'].map(async (name) =>
@@ -64,6 +66,28 @@ export async function readTaskSockets(pid: number, address: string): Promise<Tas
   )
   const [tcp, tcp6, udp, udp6] = await Promise.all(tables)
   return parseSockets(`${tcp}\n${tcp6}`, `${udp}\n${udp6}`)
+}
+
+/**
+ * Reads the TCP ports on which the process `pid` accepts connections at its IPv4 `address`, each with
+ * the inode of a socket. It costs far less than `readTaskSockets`.
+ *
+ * @returns Null if it has ended, or if the daemon cannot enter its network.
+ */
+export async function readOpenPorts(
+  pid: number,
+  address: string,
+): Promise<ReadonlyMap<number, number> | null> {
+  if (!(await hasAddress(pid, address))) return null
+  const sockets = orNull(() => inNetworkNamespace(pid, listListening))
+  const reachable = sockets?.filter((it) => it.address === '0.0.0.0' || it.address === address)
+  return reachable ? new Map(reachable.map(({ port, inode }) => [port, inode])) : null
+}
+
+/** Whether a process has this address. In another PID namespace than the engine's, `pid` is a stranger. */
+async function hasAddress(pid: number, address: string): Promise<boolean> {
+  const addresses = await readFile(`/proc/${pid}/net/fib_trie`, 'latin1').catch(() => '')
+  return addresses.includes(` ${address}\n`)
 }
 
 /** Parses the rows of `/proc/net/tcp` and `/proc/net/udp`, of either address family. */

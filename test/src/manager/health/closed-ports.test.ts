@@ -13,3 +13,7 @@ test('a closed port outside a range is an error', () => {
     assert.equal(judgeClosedPorts(closed).severity, 'error', closed)
   }
 })
+
+test('a single closed port beside an open port is only a warning', () => {
+  assert.equal(judgeClosedPorts('30100', true).severity, 'warning')
+})

@@ -23,6 +23,10 @@ function requestsOf(Labels: Labels, { Enabled = true, other = {} } = {}) {
 }
 
 const site = { 'routers.a.rule': 'Host(`a.test`)' }
+const password = {
+  'routers.a.middlewares': 'password',
+  'middlewares.password.basicauth.users': 'cron:{SHA}UWuXg/ylF+7L0dBk2i0WUxCxl1k=',
+}
 
 for (const [name, http, expected] of [
   ['a host', site, ['a.test/']],
@@ -43,6 +47,44 @@ for (const [name, http, expected] of [
   ],
   ['no host', { 'routers.a.rule': 'PathPrefix(`/a`) || HostRegexp(`.+`)' }, []],
   ['the built-in rule', {}, []],
+  ...(
+    [
+      ['Method(`POST`)', false],
+      ['!Method(`GET`)', false],
+      ['Header(`X-Token`, `a`)', false],
+      ['QueryRegexp(`key`, `.+`)', false],
+      ['Path(`/run`) && ClientIP(`10.0.0.0/8`)', false],
+      ['(Method(`POST`) || Method(`GET`))', true],
+      ['!Method(`POST`)', true],
+      ['!Header(`X-Token`, `a`)', true],
+    ] as const
+  ).map(
+    ([condition, isPage]) =>
+      [
+        condition,
+        { 'routers.a.rule': `Host(\`a.test\`) && ${condition}` },
+        isPage ? ['a.test/'] : [],
+      ] as const,
+  ),
+  ['a site behind a password', { ...site, ...password }, ['a.test/']],
+  [
+    'a prefix behind a password',
+    { 'routers.a.rule': 'Host(`a.test`) && PathPrefix(`/app`)', ...password },
+    ['a.test/app'],
+  ],
+  [
+    'a script behind a password',
+    { 'routers.a.rule': 'Host(`a.test`) && Path(`/run`)', ...password },
+    [],
+  ],
+  [
+    'a hook beside a page',
+    {
+      'routers.a.rule': 'Host(`a.test`) && Method(`POST`)',
+      'routers.b.rule': 'Host(`a.test`) && PathPrefix(`/ui`)',
+    },
+    ['a.test/ui'],
+  ],
   ['gRPC', { ...site, 'services.web.loadbalancer.server.scheme': 'h2c' }, []],
   [
     'a host in the second router',
