@@ -430,6 +430,11 @@ export interface Service {
    * begins the canary to the end of its update. The API omits it.
    */
   readonly Stable?: StableVersion
+  /**
+   * Extension: the labels that the edge reads in place of those of the spec, while an update replaces
+   * tasks that rely on a guard which the spec removes. The API omits it.
+   */
+  readonly HeldRoutes?: Readonly<Record<string, string>>
   /** The latest run of a job. Other services have none. */
   readonly JobStatus?: JobStatus
   /** Extension, which the API omits: `meshctl swarm import` has written it. `doctor` finds unfinished moves by that. */

@@ -97,7 +97,7 @@ function stableViewOf(object: StoredObject, body: Service): ServiceView | null {
   if (body.Stable === undefined) return null
   const Spec = rollbackSpecOf(body)
   if (Spec === undefined || (body.UpdateStatus?.State ?? 'updating') !== 'updating') return null
-  const { Stable, PreviousSpec: _target, ...rest } = body
+  const { Stable, PreviousSpec: _target, HeldRoutes: _held, ...rest } = body
   const Endpoint = {
     ...body.Endpoint,
     Spec: { Mode: 'vip', ...Spec.EndpointSpec },

@@ -196,7 +196,13 @@ function isSame(existing: StoredObject, saved: NewObject): boolean {
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */
 function withNewVersion(object: NewObject, catalog: CatalogReader, nowMs: number): NewObject {
   if (object.kind !== 'service') return object
-  const { UpdateStatus: _a, Amendment: _b, Stable: _c, ...service } = servingBodyOf(object)
+  const {
+    UpdateStatus: _a,
+    Amendment: _b,
+    Stable: _c,
+    HeldRoutes: _held,
+    ...service
+  } = servingBodyOf(object)
   const job = jobStatusOf(service, getBody(catalog, 'service', object.id), nowMs)
   const SpecVersion = { Index: catalog.index + 1 }
   const body = { ...service, ...job, SpecVersion }

@@ -21,7 +21,13 @@ export function renderService(
   view: ClusterView,
   nowMs: number,
 ): ApiService {
-  const { Amendment: _a, IsImported: _b, Stable: _c, ...body } = withoutServiceAuth(stored.body)
+  const {
+    Amendment: _a,
+    IsImported: _b,
+    Stable: _c,
+    HeldRoutes: _held,
+    ...body
+  } = withoutServiceAuth(stored.body)
 
   const service = serviceById(view.catalog, stored.id)
   // These are the ports that are open, which during a canary are those of the stable version.

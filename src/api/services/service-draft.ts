@@ -1,4 +1,5 @@
 // Turns a submitted spec into the service to store, with the checks that a schema cannot make.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -47,6 +48,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
+import { withHeldRoutes } from '#manager/orchestrator/held-routes.ts'
 import { continueUpdate } from './continue-update.ts'
 import { checkHttpLabel } from './check-http-label.ts'
 import { asRestart, isUnproven } from './rollback-target.ts'
@@ -155,7 +157,7 @@ export function draftRollback(old: Stored<Service>, context: DraftContext): Serv
     throw conflict(`service ${name} cannot be rolled back`, rolledBack.problem)
   }
   checkCallersLabel(rolledBack.body.Spec, old, context.view)
-  return { claims: rolledBack.claims, body: toJson(rolledBack.body) }
+  return { claims: rolledBack.claims, body: toJson(keepGuards(catalog, old, rolledBack.body)) }
 }
 
 function draft(
@@ -199,7 +201,19 @@ function draft(
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   checkCanaryKeepsLabel(amended)
   const marked = current === null ? amended : withMarkedTarget(amended, current.Spec)
-  return { claims: serviceClaims(marked), body: toJson(marked) }
+  return {
+    claims: serviceClaims(marked),
+    body: toJson(keepGuards(context.view.catalog, old, marked)),
+  }
+}
+
+function keepGuards(
+  catalog: CatalogReader,
+  old: { readonly id: string } | null,
+  next: Service,
+): Service {
+  const before = old && serviceById(catalog, old.id)
+  return before ? withHeldRoutes(catalog, before, next) : next
 }
 
 function allocatePorts(

@@ -100,8 +100,9 @@ if (error === null) {
     ...(nameCopies !== null && { [nameCopiesVariable]: nameCopies }),
     ...(spool !== null && { [spoolVariable]: spool }),
   })
-} else
+} else {
   execute({ landlock: 0, hasFilter: false, error: error.text, remedy: error.remedy }, process.env)
+}
 
 /** Returns a path to a folder by way of a descriptor, because the user cannot enter the data directory. */
 function passFolder(path: string | null): string | null {

@@ -338,14 +338,18 @@ function pausedTask(
 export const maxListenDelayMs: number = 5 * 60_000
 
 /** Returns the severity and hint for a list of closed target ports. A range may be opened on demand, and so may a published port beside an open one. */
-export function judgeClosedPorts(closed: string, servesOthers = false): Pick<Condition, 'severity' | 'hint'> {
+export function judgeClosedPorts(
+  closed: string,
+  servesOthers = false,
+): Pick<Condition, 'severity' | 'hint'> {
   const hint =
     'name the port inside the container, and let the program listen on all addresses, not on 127.0.0.1'
   const ports = new Set(parsePortList(closed))
   const isRange = ports.size > 0 && [...ports].every((port) => isInPortRange(port, ports))
   const mayBeOnDemand = isRange || servesOthers
-  if (mayBeOnDemand)
+  if (mayBeOnDemand) {
     return { severity: 'warning', hint: `unless this is passive FTP, ${hint}` }
+  }
   return { severity: 'error', hint }
 }
 
@@ -400,7 +404,12 @@ function notServing(
   if (!closed || others.some((ports) => ports !== closed)) return null
   const why = describeListeners(view, name)
   const what = `no task of service ${name} listens on port ${closed}`
-  const condition = { ...about, what, why, ...judgeClosedPorts(closed, servesOtherPorts(view, name)) }
+  const condition = {
+    ...about,
+    what,
+    why,
+    ...judgeClosedPorts(closed, servesOtherPorts(view, name)),
+  }
   // A program that listens elsewhere has finished its start.
   return why === '' ? condition : { ...condition, holdMs: defaultHoldMs }
 }

@@ -30,7 +30,12 @@ import {
   type HealthFacts,
   type Verdict,
 } from './condition.ts'
-import { describeListeners, failingServices, judgeClosedPorts, servesOtherPorts } from './service-rules.ts'
+import {
+  describeListeners,
+  failingServices,
+  judgeClosedPorts,
+  servesOtherPorts,
+} from './service-rules.ts'
 
 /**
  * Reports the ports and routes of a service in one finding with their cause, once for the cluster,

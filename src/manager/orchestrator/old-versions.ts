@@ -79,6 +79,9 @@ function startLinger(changeSet: ChangeSet, service: ServiceView, old: readonly T
   const serving = old.filter(isServing)
   if (order !== 'start-first' || serving.some(({ isRunnable }) => isRunnable)) return
 
+  // The guard that the old task relies on would have to stay beyond the update.
+  if (service.body.HeldRoutes !== undefined) return
+
   const last = serving.findLast((task) => hasRunningSuccessor(changeSet, task))
   if (last === undefined || !isSite(changeSet.catalog, service.id)) return
 

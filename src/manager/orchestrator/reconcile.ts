@@ -24,6 +24,7 @@ import { reconcileGlobal } from './global.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
 import { findLostTasks, settleLostTasks, type LeaderState } from './lost-nodes.ts'
 import { updateNodes } from './node-status.ts'
+import { releaseHeldRoutes } from './held-routes.ts'
 import { markOldVersions } from './old-versions.ts'
 import { DirtyTracker } from './queue/dirty-tracker.ts'
 import { reconcileReplicated } from './replicated.ts'
@@ -191,6 +192,7 @@ export class Reconciler {
     })
     startDelayedTasks(changeSet, lost.isLost)
     markOldVersions(changeSet)
+    releaseHeldRoutes(changeSet)
 
     // Release what is no longer used.
     const historyLimit = clusterOf(catalog)?.taskHistoryLimit ?? defaultTaskHistoryLimit

@@ -5,6 +5,7 @@ import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
+import { withHeldRoutes } from './held-routes.ts'
 import type { SlotInProgress } from './update-parallelism.ts'
 import {
   isUpdatePaused,
@@ -113,7 +114,8 @@ export function failUpdate(
     isManual: false,
   })
   if (rolledBack.kind === 'rolled-back') {
-    return changeSet.replaceService(service, rolledBack.body, rolledBack.claims)
+    const body = withHeldRoutes(changeSet.catalog, service, rolledBack.body)
+    return changeSet.replaceService(service, body, rolledBack.claims)
   }
   return pauseUpdate(changeSet, service, { ...Cause, Obstacle: rolledBack.problem })
 }

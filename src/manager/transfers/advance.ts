@@ -120,8 +120,9 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   if (Phase === 'copying' && Cause === 'drain' && !isDrained) return fail('the drain has ended')
   if (isGone(store, To)) return waitFor(pass, running, To, 'is down')
   const misfit = Source.Kind === 'node' ? findMisfit(pass, running) : null
-  if (misfit !== null && !misfit.isTransient)
+  if (misfit !== null && !misfit.isTransient) {
     return { ...fail(misfit.error), remedy: misfit.remedy }
+  }
   if (isInstalled) return { kind: 'complete' }
 
   if (Cause !== 'failover' && home !== null && isGone(store, home)) {

@@ -19,7 +19,7 @@ import { dynamicFileOf } from '../edge/read/traefik/dynamic-file.ts'
 import { isTraefikLabel, readTraefikLabels } from '../edge/read/traefik/labels.ts'
 import { parseGoBool } from '../edge/read/traefik/options.ts'
 import { upstreamKey } from '../edge/resolve/upstreams.ts'
-import { getBody, memoize, newObject, typedBody } from '../catalog-object.ts'
+import { getBody, memoize, newObject, toJson, typedBody } from '../catalog-object.ts'
 import type { RoutePort } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { besideGuards, declareSites } from '../labels/route-declarations.ts'
@@ -80,6 +80,23 @@ const meshEdgeLabels = new Set([routeLabel, namespaceLabel])
 export const isEdgeLabel = (label: string): boolean =>
   meshEdgeLabels.has(label) || isBelowRouteLabel(label) || isTraefikLabel(label)
 
+/** Returns a service with other labels for the edge, and with no `HeldRoutes`. */
+export function withEdgeLabels(
+  service: ServiceView,
+  edgeLabels: Readonly<Record<string, string>>,
+): ServiceView {
+  const { HeldRoutes: _held, ...body } = service.body
+  const others = Object.entries(service.labels).filter(([label]) => !isEdgeLabel(label))
+  const Spec = { ...body.Spec, Labels: { ...Object.fromEntries(others), ...edgeLabels } }
+  return serviceView({ ...service, kind: 'service', claims: [], body: toJson({ ...body, Spec }) })
+}
+
+/** Returns a service with the labels that the edge reads now; see `Service.HeldRoutes`. */
+export const routedOf: (service: ServiceView) => ServiceView = memoize((service) => {
+  const { HeldRoutes } = service.body
+  return HeldRoutes === undefined ? service : withEdgeLabels(service, HeldRoutes)
+})
+
 /** Whether the labels of a container ask for a route, as they would on a service. */
 export function declaresRoutes(labels: Readonly<Record<string, string>>): boolean {
   const enable = Object.entries(labels).find(([label]) => /^traefik\.enable$/i.test(label))
@@ -111,7 +128,9 @@ function forgetRemovedServices(catalog: CatalogReader): void {
  * Returns a service as the edge sees it, with the routes that its labels declare. The result keeps
  * its identity across changes that the edge does not see, such as a new image.
  */
-export const edgeServiceOf: (service: ServiceView) => EdgeService = memoize((service) => {
+export const edgeServiceOf = (service: ServiceView): EdgeService => readLabels(routedOf(service))
+
+const readLabels = memoize((service: ServiceView): EdgeService => {
   const { id, name, labels, ports, template } = service
   // The default rule may read any label. These two change with each deploy, and declare no route.
   const { [imageLabel]: _image, [deployLabel]: _deploy, ...edgeLabels } = labels
@@ -266,7 +285,7 @@ const routePort = (Name: string, TargetPort: number): RoutePort => ({
 })
 
 const declaredPortsOf: (service: ServiceView) => readonly RoutePort[] = memoize((service) => {
-  const { mesh, traefik, isEnabled, hasTraefikLabels } = edgeServiceOf(service)
+  const { mesh, traefik, isEnabled, hasTraefikLabels } = readLabels(service)
   const mayBeExposed = isEnabled ?? hasTraefikLabels
   const backends = [...mesh.backends, ...(mayBeExposed ? traefik.backends : [])]
   return backends.map(({ protocol, name, port }) => routePort(upstreamKey(protocol, name), port))
@@ -299,12 +318,13 @@ export function isSite(catalog: CatalogReader, serviceId: string): boolean {
 /**
  * The ports of one version of a service to which the edge sends traffic now. During a canary, the
  * routes come from the serving version, and a task of the other version gets the routes for which
- * its own labels have a port.
+ * its own labels have a port. The same holds for a new task while `HeldRoutes` are in effect.
  */
 function usedEdgePorts(catalog: CatalogReader, service: ServiceView): readonly RoutePort[] {
   const compiled = compiledEdgeOf(catalog)
   const used = (compiled && usedPortsByService(compiled).get(service.id)) ?? []
-  const serving = used.length === 0 ? service : (servingById(catalog, service.id) ?? service)
+  const serving =
+    used.length === 0 ? service : routedOf(servingById(catalog, service.id) ?? service)
   if (serving === service) return used
 
   const routed = declaredPortsOf(serving)

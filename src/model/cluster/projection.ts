@@ -8,7 +8,7 @@ import { labelsNamedBy } from '../edge/read/traefik/default-rule.ts'
 import { writerLabels } from '../volumes/foreign-writers.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
-import { edgeSettingsOf, isEdgeLabel } from './edge.ts'
+import { edgeSettingsOf, isEdgeLabel, routedOf } from './edge.ts'
 import { constrainedAddressesOf, isSelectedFor } from './floating-address.ts'
 import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
@@ -210,7 +210,7 @@ export function reduceNode(object: StoredObject, { catalog, worker }: Viewer): S
  */
 export function reduceService(object: StoredObject, { catalog, worker }: Viewer): StoredObject {
   const service = serviceView(object)
-  const { Spec, Endpoint, SpecVersion } = servingOf(service).body
+  const { Spec, Endpoint, SpecVersion } = routedOf(servingOf(service)).body
   const ruleLabels = extraLabelsOf(catalog)
   const isVisible = (label: string): boolean => {
     if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)

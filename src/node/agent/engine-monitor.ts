@@ -141,8 +141,9 @@ export class EngineMonitor {
       return { kind: 'done', value: await action(this.#deps.engine) }
     } catch (error) {
       const reason = describeFault(error)
-      if (!isUnreachable(error))
+      if (!isUnreachable(error)) {
         return { kind: 'failed', reason, error, isRetryable: isRetryable(error) }
+      }
       this.checkNow()
       return { kind: 'no-response', reason, error }
     }

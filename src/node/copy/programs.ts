@@ -48,8 +48,9 @@ export async function runCopyProgram(
     ...(job && { job }),
   })
   if (code === 0 || allowedCodes.includes(code ?? -1)) return
-  if (cause === 'missing')
+  if (cause === 'missing') {
     throw copyFault(errors, localRemedy(namedRemedy('install', packageOf[program])))
+  }
   const text = asData(errors).replaceAll(/\s+/g, ' ').trim().slice(0, maxErrorLength)
   throw copyFault(text || `${program} ${ending}`)
 }

@@ -388,11 +388,12 @@ export class HostNetworks implements Disposable {
     if (reason !== this.#status.networkError) {
       const level = support === null ? 'warn' : 'info'
       if (reason === undefined) log.info({}, 'this node takes tasks with overlay networks again')
-      else
+      else {
         log[level](
           { reason, try: wordRemedy(fault.networkRemedy) || undefined },
           'this node takes no tasks with overlay networks',
         )
+      }
     }
     const guard = this.#guardError
     this.#status = {
