@@ -360,7 +360,7 @@ export function servesOtherPorts({ catalog, observed }: ClusterView, name: strin
     const record = taskRecordOf(observed, task)
     const isOpen = (port: number): boolean => record !== undefined && isPortOpen(record, port)
     const { probedPorts, routes } = portsOfTask(task.body)
-    return probedPorts.some(isOpen) && routes.values().every((it) => isOpen(it.TargetPort))
+    return probedPorts.some(isOpen) && [...routes.values()].every((it) => isOpen(it.TargetPort))
   })
 }
 

@@ -99,7 +99,8 @@ for (const [name, before, after, during, atEnd] of [
     'a password, with a new name of the router',
     guardedSite,
     { 'routers.www.rule': 'Host(`a.test`)' },
-    ['site basic-auth!'],
+    // Of two equal rules, the guarded one gets the requests.
+    ['site basic-auth!', 'www'],
     ['www'],
   ],
   [
