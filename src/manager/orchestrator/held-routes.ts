@@ -118,7 +118,8 @@ const namesIn = (list = ''): string[] => list.split(',').flatMap((name) => name.
  */
 function editsBetween(from: Labels, to: Labels): LabelEdit[] {
   const groupsOf = (labels: Labels) => Map.groupBy(Object.entries(labels), ([it]) => groupOf(it))
-  const [former, next] = [groupsOf(from), groupsOf(to)]
+  const former = groupsOf(from)
+  const next = groupsOf(to)
   const changed = [...next.keys()].filter((it) => !jsonEqual(former.get(it), next.get(it)))
   const removed = [...former.keys()].filter((group) => !next.has(group))
 

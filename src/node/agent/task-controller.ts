@@ -33,7 +33,6 @@ import {
   type ProbeResponse,
 } from '../task/probe-response.ts'
 import type { TaskEffect, TaskInput, TaskReport } from '../task/task-io.ts'
-import type { readOpenPorts, readTaskSockets } from '../network/tasks/task-sockets.ts'
 import { TaskMachine } from '../task/task-machine.ts'
 import { formatTaskError } from '../task/task-result.ts'
 import { probeBaseline } from './baseline-probe.ts'
@@ -69,12 +68,22 @@ export interface TaskServices extends DriverDeps {
     signal: AbortSignal,
   ) => Promise<ProbeResponse>
   /** Reads the sockets of a container's process, whose IPv4 address is `address`. */
-  readonly readSockets?: typeof readTaskSockets
-  readonly readOpenPorts?: typeof readOpenPorts
+  readonly readSockets?: (pid: number, address: string) => Promise<ListedSockets | null>
+  /** Reads `PortListing.openPorts` of such a process. Null if its sockets are not visible. */
+  readonly readOpenPorts?: (
+    pid: number,
+    address: string,
+  ) => Promise<ReadonlyMap<number, number> | null>
   /** Finds the main process of a running container; null if it is not visible. */
   readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
   /** The overlay networks of this node. Absent if the engine ignores networks. */
   readonly overlays?: TaskOverlays | undefined
+}
+
+/** The part of `TaskSockets` that the probes need. */
+interface ListedSockets {
+  readonly listeners?: readonly string[]
+  readonly connections: readonly { readonly client: string }[]
 }
 
 /** What the agent gives each `TaskController`. */
