@@ -59,6 +59,22 @@ test('a task serves once its port accepts, and is running after 30 s regardless'
   assert.deepEqual([fixture.task('t2')?.err, fixture.task('t2')?.closedPorts], ['', undefined])
 })
 
+test('no probe connects to a task whose sockets are visible', async () => {
+  const engine = new FakeEngine()
+  const change = engine.change.bind(engine)
+  engine.change = (id, state) => change(id, { ...state, subnets: ['10.0.0.0/24'] })
+  const openPorts = new Map<number, number>()
+  const fixture = new AgentFixture(engine, { readOpenPorts: () => Promise.resolve(openPorts) })
+  await fixture.start()
+  await fixture.assign('t1')
+  await fixture.clock.run(1_000)
+  assert.equal(fixture.task('t1')?.state, 'starting')
+
+  openPorts.set(80, 1)
+  await fixture.clock.run(200)
+  assert.deepEqual([fixture.task('t1')?.state, fixture.probes], ['running', []])
+})
+
 test('the warning about a closed port ends when the port is unpublished', async () => {
   const fixture = await startAgent()
   fixture.isAccepting = false

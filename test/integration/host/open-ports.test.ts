@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, type AddressInfo } from 'node:net'
+import { test } from 'node:test'
+import { readOpenPorts } from '#node/network/tasks/task-sockets.ts'
+
+for (const [options, isOpen] of [
+  [{ host: '0.0.0.0' }, true],
+  [{ host: '::' }, true],
+  [{ host: '127.0.0.1' }, true],
+  [{ host: '::ffff:127.0.0.1' }, true],
+  [{ host: '127.0.0.2' }, false],
+  [{ host: '::', ipv6Only: true }, false],
+] as const) {
+  test(`a listener with ${JSON.stringify(options)} is ${isOpen ? 'open' : 'closed'} at 127.0.0.1`, async () => {
+    await using server = createServer().listen({ ...options, port: 0 })
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
+
+    const ports = await readOpenPorts(process.pid, '127.0.0.1')
+    assert.equal(ports?.has(port), isOpen)
+  })
+}
+
+test('the ports of a process with another address are unknown', async () => {
+  assert.equal(await readOpenPorts(process.pid, '192.0.2.1'), null)
+})
