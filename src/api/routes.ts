@@ -75,6 +75,7 @@ import {
 import { putData } from './secrets/rotate.ts'
 import { lazily, type ApiContext, type ApiHandler } from './server/api-context.ts'
 import type { RequestContext } from './server/request-context.ts'
+import { beginRestorePoint, inspectRestorePoint, rollBackData } from './restore-points/handlers.ts'
 import { runJob } from './services/jobs.ts'
 import {
   createService,
@@ -258,6 +259,9 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'DELETE /mesh/certificates/{}': ['deployer', 'audit', removeCertificate],
   'POST /mesh/certificates/rotate-account': ['admin', 'audit', rotateAccount],
   'POST /mesh/certificates/{}/renew': ['deployer', 'audit', renewCertificate],
+  'GET /mesh/restore-points/{}': ['deployer', 'no-audit', inspectRestorePoint],
+  'POST /mesh/restore-points/{}': ['deployer', 'audit', beginRestorePoint],
+  'POST /mesh/restore-points/{}/rollback': ['deployer', 'audit', rollBackData],
   'GET /mesh/volumes': ['reader', 'no-audit', listVolumes],
   'GET /mesh/volumes/{}': [readerOr('deployer'), 'no-audit', inspectVolume],
   'DELETE /mesh/volumes/{}': ['deployer', 'audit', removeVolume],

@@ -424,7 +424,8 @@ async function startTasks(context: AfterDataPlane) {
   )
   tables.start()
 
-  const backups = startBackups({ ...parts, docker, agent })
+  const sessionTasks = () => context.usage.reporter.sessionTasks.values()
+  const backups = startBackups({ ...parts, docker, agent, sessionTasks })
   scope.use(shutdown.withDeadline('backups', backups))
   scope.use(
     shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),

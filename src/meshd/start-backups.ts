@@ -27,6 +27,8 @@ import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import type { Config } from './config/config.ts'
 import type { RunningAgent } from './start-agent.ts'
+import { DockerCalls } from '#node/containers/docker/calls.ts'
+import { RestorePointRunner } from '#node/restore-points/restore-point-runner.ts'
 
 /** The settings and running parts of the daemon that backups need. */
 export interface StartBackupsOptions {
@@ -35,7 +37,9 @@ export interface StartBackupsOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
-  readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls' | 'volumes'>
+  readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls' | 'volumes' | 'refreshVolume'>
+  /** Lists the ids of the tasks that have an open command or forwarded port. */
+  readonly sessionTasks: () => Iterable<string>
   /** The containers that a backup has paused. The agent's engine reads it. */
   readonly pausedForBackup: Set<string>
   readonly log: Log
@@ -45,10 +49,13 @@ export interface StartBackupsOptions {
 export interface RunningBackups
   extends
     AsyncDisposable,
-    Pick<ApiDeps, 'openRepository' | 'probeRepository' | 'listFolders' | 'probeTargets'>,
+    Pick<
+      ApiDeps,
+      'taskAccess' | 'openRepository' | 'probeRepository' | 'listFolders' | 'probeTargets'
+    >,
     Pick<BackupRunnerDeps, 'openFolder'> {}
 
-/** Starts to perform the backups that are assigned to this node, and to serve workers whenever it is a manager. */
+/** Starts to perform the backups and restore points that are assigned to this node, and to serve workers whenever it is a manager. */
 export function startBackups(options: StartBackupsOptions): RunningBackups {
   const { config, docker: client, node, store, streams, pausedForBackup: paused } = options
   const { taskAccess, pulls, volumes } = options.agent
@@ -66,13 +73,14 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
 
   const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
   scope.use(serveBackupProxy({ ...shared, streams, locks }))
+  const engine = volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes })
   const runner = new BackupRunner({
     ...shared,
     self,
     clusterId,
     taskAccess,
     openFolder,
-    engine: volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes }),
+    engine,
     state: {
       name: stateFileName,
       maxBytes: maxSnapshotBytes,
@@ -85,7 +93,26 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   })
   scope.use(runner)
 
+  const restorePoints =
+    engine &&
+    scope.use(
+      new RestorePointRunner({
+        ...shared,
+        log: options.log.child('restore-point'),
+        self,
+        engine,
+        dataDir,
+        calls: new DockerCalls(client.docker, clock),
+        sessionTasks: options.sessionTasks,
+        onChanged: options.agent.refreshVolume,
+      }),
+    )
+
   return {
+    async taskAccess(task) {
+      await restorePoints?.noteVisit(task)
+      return taskAccess(task)
+    },
     openFolder,
     openRepository: (access, signal) => open(toRepository(access, streams), signal),
     probeRepository: (access, signal) => probeRepository(toRepository(access, streams), signal),

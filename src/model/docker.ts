@@ -313,6 +313,8 @@ export interface Task {
    * task. Null if it gave no answer that counts.
    */
   readonly OldAnswers?: Readonly<Record<string, ProbeStatus | null>>
+  /** Extension: its node keeps it out of the routes, because its update could still be undone with its data. */
+  readonly IsWithheld?: true
   /** Extension: a request that a new task has failed, and that this old task is to answer for comparison. */
   readonly BaselineRequest?: BaselineRequest
   /**

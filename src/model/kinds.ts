@@ -29,6 +29,7 @@ import {
   reduceTraffic,
   reduceVolume,
 } from './cluster/projection.ts'
+import { reduceRestorePoint } from './volumes/restore-point.ts'
 
 /** Returns what a worker may see of an object, or undefined for nothing. */
 type Reducer = (object: StoredObject, viewer: Viewer) => StoredObject | undefined
@@ -88,6 +89,14 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
   task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],
   traffic: [saved(reduceTraffic), 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
+  'restore-point': [
+    saved(reduceRestorePoint),
+    'omitted',
+    'no-events',
+    'unwatched',
+    'private',
+    'internal',
+  ],
   network: [saved(inFull), 'restored', networkEvent, 'Networks', 'bundled', 'audited'],
   'data-name': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
   secret: [unsaved(reduceData), 'restored', dataEvent, 'unwatched', 'bundled', 'audited'],

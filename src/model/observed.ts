@@ -23,6 +23,7 @@ declare module '#mesh/discovery/types.ts' {
     readonly 'network/drained': true
     readonly 'node/incarnation': true
     readonly 'node/status': true
+    readonly 'restore-point/': true
     readonly 'task/': true
     readonly 'transfer/': true
     readonly 'volume/': true
@@ -45,6 +46,8 @@ export interface Observed {
   readonly volumes: ReadonlyMap<NodeId, ReadonlyMap<string, VolumeRecord>>
   /** The progress of transfers by their destination, then by transfer id. */
   readonly transfers?: ReadonlyMap<NodeId, ReadonlyMap<string, TransferRecord>>
+  /** The reports on restore points by node, then by `RestorePoint.Id`. No revision lists them. */
+  readonly restorePoints?: ReadonlyMap<NodeId, ReadonlyMap<string, RestorePointRecord>>
   /** What each node reports about the floating addresses, by node and then by address. */
   readonly addresses?: ReadonlyMap<NodeId, ReadonlyMap<string, AddressRecord>>
   readonly nodes: ReadonlyMap<NodeId, NodeRecord>
@@ -129,12 +132,17 @@ export type TaskErrorCode = (typeof taskErrorCodes)[number]
 /** A new task that is refused for this long with 404 or 500 fails its update, unless the service sets a deadline. */
 export const maxRefusalMs = 60_000
 
+/** That time where the update can be undone with its data. The undo then fits into the wait of the visitors. */
+export const maxRefusalBeforeUndoMs = 20_000
+
 /** The status with which a task has last answered the `ProbeRequest` of a port. */
 export interface FailedProbe {
   readonly port: number
   readonly status: ProbeStatus
   /** The task has been refused with 404 or 500 for `maxRefusalMs`. */
   readonly isOverdue?: true
+  /** It has been refused for `maxRefusalBeforeUndoMs`. */
+  readonly isDueForUndo?: true
 }
 
 /** The value of the gossiped record `task/<task id>`: the task's state as its node reports it. */
@@ -532,6 +540,22 @@ export interface TransferRecord {
   readonly isSourceFault?: boolean
   /** The failure says nothing about the data or the nodes, so the leader starts another attempt. */
   readonly isInterrupted?: boolean
+}
+
+/** The longest text of an error in a `RestorePointRecord`. */
+export const maxRestorePointErrorLength = 300
+
+/** The value of the gossiped record `restore-point/<id>`: the node has done its part of a phase, or has failed. */
+export interface RestorePointRecord {
+  /** The `RestorePoint.Step` of that phase. */
+  readonly step: number
+  readonly error?: string
+  /** The error is that a reboot has lost the first copy, so another attempt can succeed. */
+  readonly isInterrupted?: true
+  /** By volume id: why the node cannot copy a volume. */
+  readonly refused?: Readonly<Record<string, string>>
+  /** Something but the stack's own programs may have used its tasks or its data in the undo window. */
+  readonly isVisited?: true
 }
 
 /**

@@ -35,6 +35,7 @@ import {
   type AddressRecord,
   type ContainerRecord,
   type NodeRecord,
+  type RestorePointRecord,
   type TaskRecord,
   type TransferRecord,
   type VolumeRecord,
@@ -97,6 +98,7 @@ const failedProbe = z.object({
   port: portNumber,
   status: z.union([z.literal(404), z.int().min(500).max(599), noResponse]),
   isOverdue: z.literal(true).exactOptional(),
+  isDueForUndo: z.literal(true).exactOptional(),
 })
 const baseline = z.object({
   id: text,
@@ -196,6 +198,18 @@ const transferRecord: z.ZodType<TransferRecord> = z.object({
 /** Decodes the value of a `transfer/<id>` record. Returns null if it is invalid. */
 export const decodeTransferRecord = (json: Json): TransferRecord | null =>
   transferRecord.safeParse(json).data ?? null
+
+const restorePointRecord: z.ZodType<RestorePointRecord> = z.object({
+  step: count,
+  error: line.exactOptional(),
+  refused: boundedRecord(idText, line, maxNames).exactOptional(),
+  isInterrupted: z.literal(true).exactOptional(),
+  isVisited: z.literal(true).exactOptional(),
+})
+
+/** Decodes the value of a `restore-point/<id>` record. Returns null if it is invalid. */
+export const decodeRestorePointRecord = (json: Json): RestorePointRecord | null =>
+  restorePointRecord.safeParse(json).data ?? null
 
 const macAddress = z.string().regex(/^[0-9a-f]{2}(?::[0-9a-f]{2}){5}$/)
 
@@ -424,6 +438,7 @@ const recordSchemas: Readonly<Record<RecordKind, z.ZodType>> = {
   'node/incarnation': z.number(),
   'node/restoring': z.unknown(),
   'node/status': nodeRecord,
+  'restore-point/': restorePointRecord,
   'task/': taskRecord,
   'transfer/': transferRecord,
   'volume/': volumeRecord,

@@ -108,6 +108,7 @@ export const modelOrder: readonly (string | readonly string[])[] = [
   'disk',
   'data-users.ts',
   'rollback.ts',
+  'data-rollback.ts',
   ['responses', 'diagnosis', 'images'],
   'access',
   'firewall',

@@ -46,6 +46,7 @@ export const releaserEndpoints: ReadonlySet<string> = new Set<EndpointName>([
   'GET /mesh/routes/outages',
   'GET /mesh/disruptions',
   'GET /mesh/images',
+  'GET /mesh/restore-points/{}',
   'GET /distribution/{*}/json',
   'POST /mesh/images/{*}/ports',
 
@@ -54,6 +55,8 @@ export const releaserEndpoints: ReadonlySet<string> = new Set<EndpointName>([
   'POST /services/{}/registry-auth',
   'POST /mesh/services/validate',
   'POST /mesh/access/validate',
+  'POST /mesh/restore-points/{}',
+  'POST /mesh/restore-points/{}/rollback',
   'POST /secrets/{}/update',
   'POST /configs/{}/update',
   'POST /mesh/secrets/put',

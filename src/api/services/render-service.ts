@@ -49,7 +49,8 @@ export function renderService(
   }
 }
 
-const renderSpec = (spec: ServiceSpec, view: ClusterView): ServiceSpec =>
+/** Renders a spec from which the registry credentials are removed. */
+export const renderSpec = (spec: ServiceSpec, view: ClusterView): ServiceSpec =>
   inSwarmForm('service', { ...spec, TaskTemplate: withNetworkIds(spec.TaskTemplate, view) })
 
 /**

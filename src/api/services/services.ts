@@ -53,6 +53,7 @@ import { specOfUpdate } from './update-spec.ts'
 import { volumeWarnings } from './volume-warnings.ts'
 import { writeInTurn } from './write-turns.ts'
 import { stableVersionWarnings } from '../traffic/canary-changes.ts'
+import { beginForService } from '../restore-points/begin.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
@@ -176,7 +177,10 @@ export async function writeService(
     attached.warnings,
   ].flat()
 
+  const { clock, random } = context.deps
+  const restorePoint = beginForService({ view, nowMs: clock.nowMs(), random }, service)
   await context.write([
+    ...restorePoint,
     ifVersion === null ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
     ...attached.changes,
     ...checkReferences(object, view),

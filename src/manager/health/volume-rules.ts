@@ -3,6 +3,7 @@ import { quote } from '#mesh/base/mesh-error.ts'
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
+import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -56,12 +57,17 @@ export const volumesCheck: DoctorCheck = {
     )
     const crowded = servicesOf(view.catalog).flatMap((service) => membersOnOneNode(view, service))
     const unkept = [...filesInImageVolumes(examination), ...volumesWithOtherOptions(view)]
-    return [...lostHomes, ...problems, ...checkTransfers(kept, nowMs), ...crowded, ...unkept].map(
-      (finding) => ({
-        ...finding,
-        followsOutage: finding.severity === 'error',
-      }),
-    )
+    return [
+      ...lostHomes,
+      ...problems,
+      ...checkTransfers(kept, nowMs),
+      ...checkDataRollbacks(view.catalog),
+      ...crowded,
+      ...unkept,
+    ].map((finding) => ({
+      ...finding,
+      followsOutage: finding.severity === 'error',
+    }))
   },
   notes: ({ view }) => noteCopiedFolders(view),
   gaps(examination) {

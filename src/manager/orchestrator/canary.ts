@@ -36,7 +36,8 @@ import type { ChangeSet } from './change-set.ts'
 import { hasContainerOf, hasCurrentContainer } from './task-dirty.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { deadlineMs } from './update-progress.ts'
-import { describeCause, failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
+import { describeCause } from '#model/data-rollback.ts'
+import { failUpdate, isUpdateSuspended, startUpdate } from './update.ts'
 
 /** A version whose tasks have failed quickly this many times in a row is not a stable one. */
 const maxStableRestarts = 3

@@ -27,6 +27,11 @@ import type { ClusterLoad } from '../scheduler/cluster-load.ts'
 import type { DataPlacement } from '../scheduler/filters.ts'
 import type { Dependency } from './queue/work-queue.ts'
 import { projectNodeOf } from '#model/deploy-notes.ts'
+import {
+  restorePointOf,
+  storeRestorePoint,
+  type RestorePoint,
+} from '#model/volumes/restore-point.ts'
 
 /**
  * Most changes in the transaction of one pass. It keeps each transaction small, and the next pass
@@ -90,6 +95,8 @@ export class ChangeSet {
   readonly #touched = new Map<string, EditableKind>()
   readonly #editedServices = new Set<string>()
   readonly #traffic = new Map<string, TrafficState>()
+  /** The restore points that were edited, by owner. A deleted one is null. */
+  readonly #restorePoints = new Map<string, RestorePoint | null>()
   readonly #timers = new Map<string | null, number>()
   readonly #dependencies = new Map<string, Set<Dependency>>()
   #isTruncated = false
@@ -270,7 +277,7 @@ export class ChangeSet {
   }
 
   /** Removes a mark from a task. `task` must be its latest view. */
-  unmarkTask(task: TaskView, mark: 'IsLost' | 'OldVersion' | 'Linger'): void {
+  unmarkTask(task: TaskView, mark: 'IsLost' | 'IsWithheld' | 'OldVersion' | 'Linger'): void {
     const { [mark]: _removed, ...body } = task.body
     this.#editTask(buildTaskView(task, body))
   }
@@ -311,6 +318,16 @@ export class ChangeSet {
     this.#editedServices.add(serviceId)
   }
 
+  restorePointOf(owner: string): RestorePoint | undefined {
+    const edited = this.#restorePoints.get(owner)
+    return edited === undefined ? restorePointOf(this.catalog, owner) : (edited ?? undefined)
+  }
+
+  /** Replaces a stored restore point, or with null deletes it. */
+  replaceRestorePoint(owner: string, point: RestorePoint | null): void {
+    this.#restorePoints.set(owner, point)
+  }
+
   /**
    * Returns the earliest changes that fit in one transaction. The next pass finds the rest again.
    */
@@ -329,6 +346,10 @@ export class ChangeSet {
   }
 
   *#allChanges(): Generator<Change | null> {
+    // No task may start or get clients before its restore point allows that.
+    for (const [owner, point] of this.#restorePoints) {
+      yield storeRestorePoint(this.catalog, owner, point)
+    }
     yield* this.allocator.changes()
     yield* this.volumes.changes()
     // No task of a canary may be stored before the state that limits its share.

@@ -35,6 +35,12 @@ import { removeTask, stopTask } from './task-lifecycle.ts'
 import { reapTasks } from './task-reaper.ts'
 import { adoptObservedStatus } from './task-status.ts'
 import { keepAnonymousVolumes } from './anonymous-volumes.ts'
+import {
+  advanceRestorePoints,
+  guardUndoWindows,
+  includeRestorePoints,
+} from './restore-points/advance.ts'
+import { isSuspended } from './restore-points/gates.ts'
 
 /** Everything that a pass depends on. */
 export interface ReconcileInput {
@@ -157,6 +163,7 @@ export class Reconciler {
 
     // Choose the services of this pass, and take in what the nodes report of their tasks.
     this.#fillScope(changeSet, lost.tasks)
+    includeRestorePoints(changeSet)
     adoptObservedStatus(changeSet)
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
@@ -165,6 +172,7 @@ export class Reconciler {
     for (const task of keepAnonymousVolumes(changeSet)) stopTask(changeSet, task, 'superseded')
     followRecords(changeSet)
     releaseUnusedHomes(changeSet)
+    advanceRestorePoints(changeSet)
     advanceTransfers({ store: changeSet, scheduler })
     drainVolumes({ store: changeSet, scheduler })
     this.#widenScope(changeSet, tracker.servicesAffectedByVolumes(changeSet))
@@ -191,6 +199,7 @@ export class Reconciler {
       waitForCauses(changeSet, serviceId, explanation)
     })
     startDelayedTasks(changeSet, lost.isLost)
+    guardUndoWindows(changeSet)
     markOldVersions(changeSet)
     releaseHeldRoutes(changeSet)
 
@@ -305,8 +314,9 @@ function reconcileServices(
   scheduler: Scheduler,
   onPending: (serviceId: string, id: string, explanation: Explanation) => void,
 ): void {
-  const others = changeSet.services().filter(({ mode }) => mode.kind !== 'replicated')
-  for (const service of changeSet.services()) {
+  const services = changeSet.services().filter((service) => !isSuspended(changeSet, service))
+  const others = services.filter(({ mode }) => mode.kind !== 'replicated')
+  for (const service of services) {
     if (service.mode.kind === 'replicated') reconcileReplicated(changeSet, service)
   }
   for (const service of others) {

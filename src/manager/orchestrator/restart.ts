@@ -18,6 +18,7 @@ import {
 import type { TaskCause } from '#model/docker.ts'
 import type { ChangeSet } from './change-set.ts'
 import { hasCurrentContainer } from './task-dirty.ts'
+import { awaitsRestorePoint } from './restore-points/gates.ts'
 
 /** When a new task may start. */
 export type TaskStart =
@@ -155,7 +156,7 @@ export function startDelayedTasks(changeSet: ChangeSet, isLost: IsTaskLost): voi
       if (seenFromSlot(task).desired !== 'ready') continue
       const dueAtMs = notBeforeMs(task)
       if (changeSet.nowMs < dueAtMs) changeSet.requeueAt(serviceId, dueAtMs)
-      else if (!mustWait(changeSet, task, stopping)) {
+      else if (!mustWait(changeSet, task, stopping) && !awaitsRestorePoint(changeSet, task)) {
         changeSet.patchTask(task, { DesiredState: 'running' })
       }
     }

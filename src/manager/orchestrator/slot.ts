@@ -14,6 +14,7 @@ import {
   isUpdating,
   type SlotTasks,
 } from './update-progress.ts'
+import { awaitsCopy } from './restore-points/gates.ts'
 
 /** A slot of a replicated service, or a node of a global one, with its current and past tasks. */
 export interface Slot extends SlotTasks {
@@ -80,7 +81,9 @@ export function reconcileSlot(
       // The successor of an update cannot be prepared at a home that is drained.
       const isHomeDrained = Boolean(task.body.KeptVolumes?.length) && mustLeaveNode(changeSet, task)
       const isReplaced = mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs })
-      if (mustStop || isHomeDrained || isReplaced) stopOutgoing(changeSet, slot, task)
+      const isNeeded = task.state === 'running' && awaitsCopy(changeSet, slot.successor)
+      if (mustStop || isHomeDrained || (isReplaced && !isNeeded))
+        stopOutgoing(changeSet, slot, task)
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)

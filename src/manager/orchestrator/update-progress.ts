@@ -3,6 +3,7 @@ import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { defaultUpdateDeadlineMs } from '#model/labels/service-labels.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
+  compareTaskStates,
   endedAtMs,
   hasEndedByItself,
   newestFirst,
@@ -13,6 +14,8 @@ import {
 } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { isTaskDirty } from './task-dirty.ts'
+import { copiedAtMs } from './restore-points/gates.ts'
+import { classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
 
 /** The progress of an update in one slot. For a global service, a node is a slot. */
 export interface UpdateProgress {
@@ -79,8 +82,11 @@ export function slotProgress(
   const hasStarted = created.length > 0 || isRefilledByUpdate || isChanging || isStarting
 
   const pending = pendingSince(slot, service, { hasStarted, isVacant })
+  // The time for a restore point is not the task's.
+  const isPrepared = pending !== null && compareTaskStates(pending.task.state, 'ready') >= 0
+  const earliestMs = Math.max(leadsSinceMs, isPrepared ? copiedAtMs(changeSet, service) : 0)
   const deadlineAtMs =
-    pending === null ? null : Math.max(pending.sinceMs, leadsSinceMs) + deadlineMs(service)
+    pending === null ? null : Math.max(pending.sinceMs, earliestMs) + deadlineMs(service)
   const failed = created.find((task) => isFailedAttempt(task, service))
   let failure: UpdateFailure | null = failed ? { kind: 'ended-early', task: failed } : null
   if (pending !== null && nowMs >= (deadlineAtMs ?? Infinity)) {
@@ -120,7 +126,16 @@ const isRefused = (changeSet: ChangeSet, task: TaskView, service: ServiceView): 
   service.mesh.updateDeadlineMs === null &&
   task.isRunnable &&
   Boolean(task.body.ProbeRequests?.length) &&
-  changeSet.recordOf(task)?.failedProbe?.isOverdue === true
+  changeSet.recordOf(task)?.failedProbe?.[
+    undoFitsIntoWait(task, service) ? 'isDueForUndo' : 'isOverdue'
+  ] === true
+
+/** Whether visitors wait for a new task, and get the old version in time if that task is refused early. */
+export const undoFitsIntoWait = (task: TaskView, service: ServiceView): boolean =>
+  task.body.IsWithheld === true ||
+  (service.rollout.order === 'stop-first' &&
+    service.rollout.failureAction === 'rollback' &&
+    !classifyTaskMounts(task, service).some(writesData))
 
 const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion >= service.updateVersion

@@ -1,6 +1,6 @@
 // The state machine of `Service.UpdateStatus`: start, complete, pause or roll back an update.
 import type { UpdateCause, UpdateStatus } from '#model/docker.ts'
-import { maxRefusalMs } from '#model/observed.ts'
+import { maxRefusalBeforeUndoMs, maxRefusalMs } from '#model/observed.ts'
 import { rollBack } from '#model/rollback.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
@@ -10,9 +10,12 @@ import type { SlotInProgress } from './update-parallelism.ts'
 import {
   isUpdatePaused,
   isUpdating,
+  undoFitsIntoWait,
   type UpdateFailure,
   type UpdateProgress,
 } from './update-progress.ts'
+import { describeCause } from '#model/data-rollback.ts'
+import { canUndo, undoUpdate } from './restore-points/undo-window.ts'
 
 /**
  * Advances the update status of a service according to the progress of its slots.
@@ -30,7 +33,12 @@ export function advanceUpdate(
   }
   if (isUpdateSuspended(changeSet, service)) return service
   const failed = findFatalFailure(slots, service)
-  if (failed !== null) return failUpdate(changeSet, service, causeOf(changeSet, failed))
+  if (failed !== null) {
+    const cause = causeOf(changeSet, failed, service)
+    if (!canUndo(changeSet, service)) return failUpdate(changeSet, service, cause)
+    undoUpdate(changeSet, service, cause)
+    return service
+  }
   // When the last slot is done. Infinity if that is not known yet for some slot.
   const dueAtMs = slots.reduce((last, it) => Math.max(last, it.doneAtMs ?? Infinity), -Infinity)
   if (dueAtMs <= changeSet.nowMs) return completeUpdate(changeSet, service)
@@ -63,10 +71,6 @@ export function failureOfUpdate({
   if (!isPaused && !(State.startsWith('rollback') && isAutomatic)) return null
   return { isPaused, cause: Cause ?? { Reason: 'due to a failure' } }
 }
-
-/** Formats the cause of a failed update, to complete the sentence "update rolled back …". */
-export const describeCause = ({ Reason, Err, Obstacle }: UpdateCause): string =>
-  `${Reason}${Err ? `: ${Err}` : ''}${Obstacle ? `; it cannot be rolled back: ${Obstacle}` : ''}`
 
 /**
  * Whether an update starts, because a slot has a task to replace. A paused update waits for the
@@ -124,15 +128,20 @@ export function failUpdate(
  * Words the cause of an update's failure. An early termination has Swarm's wording; Swarm has no
  * deadline.
  */
-function causeOf(changeSet: ChangeSet, { kind, task }: UpdateFailure): UpdateCause {
+function causeOf(
+  changeSet: ChangeSet,
+  { kind, task }: UpdateFailure,
+  service: ServiceView,
+): UpdateCause {
   if (kind === 'ended-early') {
     return { Reason: `due to failure or early termination of task ${task.id}` }
   }
   const { Message = '' } = task.body.Status
   const err = changeSet.recordOf(task)?.err || task.body.Status.Err
+  const refusalMs = undoFitsIntoWait(task, service) ? maxRefusalBeforeUndoMs : maxRefusalMs
   const fact =
     kind === 'refused'
-      ? `was refused for ${maxRefusalMs / 1000} s (the label mesh.update.deadline sets another limit)`
+      ? `was refused for ${refusalMs / 1000} s (the label mesh.update.deadline sets another limit)`
       : 'did not run in time'
   return {
     Reason: `because task ${task.id} (${taskName(task)}) ${fact}`,

@@ -140,6 +140,8 @@ function nextStep(pass: TransferPass, running: RunningTransfer): Step {
   // Once the copy is there, the tasks stop. A restore is installed when they have ended.
   if (Phase === 'copying') {
     if (record?.stage !== 'copied' || misfit !== null) return { kind: 'wait' }
+    const isHalfReplaced = volumes.some(({ body }) => body.HeldForRollback !== undefined)
+    if (Source.Kind === 'node' && isHalfReplaced) return { kind: 'wait' }
     // A member may have gone away during the copy. The drain then waits for it, and starts again.
     const first = Cause === 'drain' ? volumes[0] : undefined
     const awaited = first && findAwaitedMember(store, groupOf(store.catalog, first))

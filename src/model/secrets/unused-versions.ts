@@ -40,7 +40,7 @@ const keyOfSpecs = (specs: readonly TaskSpec[]): string | undefined =>
   specs.flatMap((spec) => referencesOf(spec.ContainerSpec).map(({ id }) => id)).join(' ') ||
   undefined
 
-/** Services and live tasks by the ids of the versions that they refer to, separated by spaces. */
+/** Services, restore points and live tasks by the ids of the versions that they refer to, separated by spaces. */
 const userIndexes: readonly CatalogIndex[] = [
   {
     kind: 'service',
@@ -48,6 +48,13 @@ const userIndexes: readonly CatalogIndex[] = [
       const { Spec, PreviousSpec = Spec } = typedBody('service', object)
       return keyOfSpecs([Spec.TaskTemplate, PreviousSpec.TaskTemplate])
     },
+  },
+  {
+    kind: 'restore-point',
+    keyOf: (object) =>
+      keyOfSpecs(
+        Object.values(typedBody('restore-point', object).Specs).map((it) => it.TaskTemplate),
+      ),
   },
   {
     kind: 'task',

@@ -6,6 +6,10 @@ export const dataFolder = '_data'
 /** Whether a folder is removed after seven days. The others that were set aside stay. */
 export const isExpiring = (name: string): boolean => name.startsWith('old-')
 
+/** Names a copy that is set aside at this time. An `old` one expires, and a `kept` one does not. */
+export const copyName = (kind: 'old' | 'kept', atMs: number): string =>
+  `${kind}-${new Date(atMs).toISOString().replaceAll(':', '')}`
+
 /** A record lists at most this many folders that were set aside. */
 export const maxListedFolders = 32
 

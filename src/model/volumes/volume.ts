@@ -72,6 +72,8 @@ export interface Volume extends TransferFields {
    * is copying.
    */
   readonly IsHeldForBackup?: true
+  /** The owner of the restore point to which the volume returns. Its tasks stay stopped meanwhile. */
+  readonly HeldForRollback?: string
 }
 
 declare module '../catalog-object.ts' {
@@ -149,6 +151,7 @@ export function removedHomeOf(
 /** Whether the tasks of a volume must be stopped, and none may be assigned, created or started. */
 export const isHeld = ({ body }: VolumeView): boolean =>
   body.IsHeldForBackup === true ||
+  body.HeldForRollback !== undefined ||
   body.StackRestore !== undefined ||
   (body.Transfer !== undefined && body.Transfer.Phase !== 'copying')
 

@@ -1,4 +1,5 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
+import { dirname } from 'node:path'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramPipe } from '../streams/pipe.ts'
 import { blockBytes } from './block-patch.ts'
@@ -31,6 +32,8 @@ interface PassOptions {
    * zeros behind the right size and mtime.
    */
   readonly isResumed?: boolean
+  /** A sibling of `to`. A file with the same size and time there becomes a hard link, which a listed file replaces. */
+  readonly linkTo?: string | undefined
   /** Receives the bytes of files that this pass has copied so far. */
   readonly onProgress?: ((bytes: number) => void) | undefined
 }
@@ -79,10 +82,10 @@ export async function runPass(
   pass: CopyPass,
   source: CopySource,
   to: string,
-  { signal, onProgress, isLive = pass === 'pre-copy', isResumed = false }: PassOptions,
+  { signal, onProgress, isLive = pass === 'pre-copy', isResumed = false, linkTo }: PassOptions,
 ): Promise<void> {
   // `--inplace` would write through a hard link that the source has split since.
-  if (hasList(pass) || isResumed) {
+  if ((hasList(pass) || isResumed) && linkTo === undefined) {
     const job = { access: 'change', write: [to] } as const
     await runCopyProgram('find', [`${to}/`, '!', '-type', 'd', '-links', '+1', '-delete'], {
       signal,
@@ -96,7 +99,9 @@ export async function runPass(
   const isAlwaysInPlace = pass === 'changed' || (isResumable && !isResumed)
   const prefersInPlace = isResumable || pass === 'changed-sparse'
   const isInPlace =
-    isAlwaysInPlace || (prefersInPlace && isAtLeast(await requireRsync(), minSparseInPlaceVersion))
+    linkTo === undefined &&
+    (isAlwaysInPlace ||
+      (prefersInPlace && isAtLeast(await requireRsync(), minSparseInPlaceVersion)))
 
   const args = [
     ...fidelityFlags,
@@ -110,6 +115,7 @@ export async function runPass(
     ...(isInPlace ? ['--inplace'] : []),
     ...(isResumable && !isInPlace ? ['--partial'] : []),
     ...(isResumed ? ['--ignore-times'] : []),
+    ...(linkTo && !hasList(pass) ? [`--link-dest=${linkTo}`] : []),
     // On one machine, writing a whole file is faster than reading both.
     ...(hasList(pass) && isRemote ? [blockFlag] : []),
     ...(isRemote ? labelFilters : []),
@@ -124,7 +130,7 @@ export async function runPass(
   }
   const allowedCodes = isLive ? liveCodes : []
   const reach = isRemote ? source.pipe.job : { read: [source.folder, source.listPath ?? ''] }
-  const job = { access: 'copy', write: [to], ...reach } as const
+  const job = { access: 'copy', write: [linkTo ? dirname(to) : to], ...reach } as const
   await runCopyProgram('rsync', args, { signal, job, onOutput, allowedCodes })
 }
 

@@ -5,6 +5,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
 import { trafficKind } from '#model/traffic/state.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
+import { restorePointKind, restorePointOf, servicesOfOwner } from '#model/volumes/restore-point.ts'
 
 /** The input from which the route table and the network table are derived. */
 export interface RouteInput {
@@ -72,6 +73,11 @@ export class ChangeTracker {
       else if (kind === 'network') changes.networks.add(id)
       else if (kind === 'node') changes.nodes.add(id)
       else if (kind === 'edge') changes.hasEdge = true
+      else if (kind === restorePointKind) {
+        const point = restorePointOf(catalog, id)
+        for (const it of point?.Rollback ? servicesOfOwner(catalog, id, point) : [])
+          changes.services.add(it.id)
+      }
     }
 
     for (const key of keys) {

@@ -5,6 +5,7 @@ import { servingById } from '#model/service.ts'
 import { hasEnded, isUnstarted, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
 import type { UpstreamReadiness } from '#wire/tables/route-table.ts'
 import { healthIn, type RouteInput } from './change-tracker.ts'
+import { ownersOf, restorePointKind, restorePointOf } from '#model/volumes/restore-point.ts'
 
 /** After this many quick exits in a row, the next task of a slot will probably exit too. */
 const crashLoopExits = 2
@@ -43,8 +44,22 @@ export function readinessOf(
   if (hasFailed) return { readiness: { state: 'failed' } }
 
   const started = expected.filter((task) => !isUnstarted(task))
-  const generation = started.reduce((newest, task) => Math.max(newest, task.generation), 0)
+  const generation = Math.max(
+    started.reduce((newest, task) => Math.max(newest, task.generation), 0),
+    ...wanted.map((id) => rollbackVersionOf(view, id)),
+  )
   return { readiness: { state: 'starting', generation } }
+}
+
+/**
+ * Returns the catalog index of the last step of a rollback with data, or 0. Like a new task, each step
+ * shows that the outage is about to end, so clients keep waiting.
+ */
+function rollbackVersionOf({ catalog }: ClusterView, serviceId: string): number {
+  const service = servingById(catalog, serviceId)
+  const owners = service ? ownersOf(service) : []
+  const owner = owners.find((it) => restorePointOf(catalog, it)?.Rollback !== undefined)
+  return catalog.get(restorePointKind, owner ?? '')?.version ?? 0
 }
 
 function expectsEndpoints({ catalog }: ClusterView, serviceId: string): boolean {

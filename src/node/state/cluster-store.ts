@@ -20,6 +20,7 @@ import type {
   NodeContact,
   NodeRecord,
   ObservedKey,
+  RestorePointRecord,
   TaskRecord,
   TransferRecord,
   VolumeRecord,
@@ -31,6 +32,7 @@ import {
   decodeContainerRecord,
   decodeEdgeContainerRecord,
   decodeNodeRecord,
+  decodeRestorePointRecord,
   decodeTaskRecord,
   decodeTransferRecord,
   decodeVolumeRecord,
@@ -40,6 +42,7 @@ const taskIndexes = [tasksByNode, tasksByService]
 const taskPrefix = 'task/'
 const volumePrefix = 'volume/'
 const transferPrefix = 'transfer/'
+const restorePointPrefix = 'restore-point/'
 const addressPrefix = 'address/'
 const containerPrefix = 'container/'
 /**
@@ -69,6 +72,7 @@ export class ClusterStore implements Disposable {
   readonly #listings = new Map<NodeId, ContainerListing>()
   readonly #volumes = new Map<NodeId, Map<string, VolumeRecord>>()
   readonly #transfers = new Map<NodeId, Map<string, TransferRecord>>()
+  readonly #restorePoints = new Map<NodeId, Map<string, RestorePointRecord>>()
   readonly #addresses = new Map<NodeId, Map<string, AddressRecord>>()
   readonly #nodes = new Map<NodeId, NodeRecord>()
   readonly #restoring = new Set<NodeId>()
@@ -114,6 +118,7 @@ export class ClusterStore implements Disposable {
         listings: this.#listings,
         volumes: this.#volumes,
         transfers: this.#transfers,
+        restorePoints: this.#restorePoints,
         addresses: this.#addresses,
         nodes: this.#nodes,
         restoring: this.#restoring,
@@ -196,6 +201,10 @@ export class ClusterStore implements Disposable {
     if (key.startsWith(transferPrefix)) {
       // Every pass of the leader reads these, so no revision lists them.
       applyKeyed(this.#transfers, record, transferPrefix, decodeTransferRecord)
+      return null
+    }
+    if (key.startsWith(restorePointPrefix)) {
+      applyKeyed(this.#restorePoints, record, restorePointPrefix, decodeRestorePointRecord)
       return null
     }
     if (key.startsWith(addressPrefix)) {

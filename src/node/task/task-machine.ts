@@ -4,7 +4,7 @@ import type { ContainerStatus } from '#model/container-status.ts'
 import { imageVolumePattern, maxImageVolumes } from '#model/container-status.ts'
 import type { DesiredState, ProbeRequest, TaskState } from '#model/docker.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { maxRefusalMs } from '#model/observed.ts'
+import { maxRefusalBeforeUndoMs, maxRefusalMs } from '#model/observed.ts'
 import { packTargets, targetAt } from '#model/task-ports.ts'
 import { compareTaskStates, hasEnded, isRunnable } from '#model/task.ts'
 import { PortReadiness } from './port-readiness.ts'
@@ -145,7 +145,8 @@ export class TaskMachine {
   #failedRequest: FailedProbeRequest | undefined
   /** Since when the task has answered only 404 or 500. Null if its last answer was another. */
   #refusedSinceMs: number | null = null
-  #isRefusalOverdue = false
+  /** How long that had lasted at the last answer, or 0 while its baseline is missing. */
+  #refusedMs = 0
   /** When this daemon first saw the container running. */
   #startedAtMs = 0
   #isSlowToListen = false
@@ -347,7 +348,10 @@ export class TaskMachine {
     const { request, response } = this.#failedRequest ?? {}
     const hasStatus = typeof response === 'number' || response === 'no-response'
     if (!request || !hasStatus || this.#awaitedRequests.length === 0) return {}
-    const overdue = this.#isRefusalOverdue && { isOverdue: true as const }
+    const overdue = {
+      ...(this.#refusedMs >= maxRefusalBeforeUndoMs && { isDueForUndo: true as const }),
+      ...(this.#refusedMs >= maxRefusalMs && { isOverdue: true as const }),
+    }
     return { failedProbe: { port: request.TargetPort, status: response, ...overdue } }
   }
 
@@ -368,13 +372,13 @@ export class TaskMachine {
     this.#failedRequest = failed
     if (failed?.response !== 404 && failed?.response !== 500) {
       this.#refusedSinceMs = null
-      this.#isRefusalOverdue = false
+      this.#refusedMs = 0
       return
     }
 
     this.#refusedSinceMs ??= nowMs
     const isDecided = judgeResponse(failed.request, failed.response) !== 'undecided'
-    this.#isRefusalOverdue = isDecided && nowMs - this.#refusedSinceMs >= maxRefusalMs
+    this.#refusedMs = isDecided ? nowMs - this.#refusedSinceMs : 0
   }
 
   /** Whether the task takes traffic. A starting task serves its open ports once all its requests have passed. */

@@ -3,7 +3,7 @@ import { opendir, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { isExpiring, setAsideAtMs } from '#model/volumes/folders.ts'
+import { copyName, isExpiring, setAsideAtMs } from '#model/volumes/folders.ts'
 import { replaceFile, type VolumePaths } from '../volumes/volume-files.ts'
 
 const undoSchema = z.object({
@@ -66,9 +66,9 @@ export async function readState(paths: VolumePaths): Promise<DestinationState | 
 export const writeState = (paths: VolumePaths, state: DestinationState): Promise<void> =>
   replaceFile(statePath(paths), JSON.stringify(state))
 
-/** The path of a copy that is set aside at this time. An `old` one expires, and a `kept` one does not. */
+/** The path of a copy that is set aside at this time. */
 export const copyPath = ({ directory }: VolumePaths, kind: 'old' | 'kept', atMs: number): string =>
-  join(directory, `${kind}-${new Date(atMs).toISOString().replaceAll(':', '')}`)
+  join(directory, copyName(kind, atMs))
 
 /**
  * Returns the path that holds a former `_data` without data, for as long as an undo may need it.

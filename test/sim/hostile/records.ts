@@ -50,6 +50,10 @@ export class HostileRecords {
     'node/incarnation': () => ['node/incarnation', this.#pick([0, 2 ** 52, null])],
     'node/restoring': () => ['node/restoring', this.#pick([true, null])],
     'node/status': () => ['node/status', this.#status()],
+    'restore-point/': () => [
+      'restore-point/forged',
+      { step: this.#pick([1, 2, 3]), error: 'forged' },
+    ],
     'task/': () => this.#task(),
     'transfer/': () => ['transfer/restore', this.#transfer()],
     'volume/': () => this.#volume(),

@@ -7,6 +7,7 @@ import type { ApiService } from '#model/responses/objects.ts'
 import { describeSpecChange, specChanges, type SpecChange } from '#model/spec-changes.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import { withNetworkNames, type DeployedNetwork } from './plan.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 
 /** A service that returns to its previous spec. */
 interface RollbackStep {
@@ -44,6 +45,19 @@ export function planStackRollback(
     else skipped.push({ name: service.Spec.Name, reason })
   }
   return { steps, skipped }
+}
+
+/** Plans the rollback in which the services of these names get the `specs` of a restore point. */
+export function planReturn(
+  services: readonly ApiService[],
+  specs: readonly ServiceSpec[],
+  networks: readonly DeployedNetwork[],
+): StackRollbackPlan {
+  const steps = services.flatMap((service) => {
+    const PreviousSpec = specs.find(({ Name }) => Name === service.Spec.Name)
+    return PreviousSpec ? stepOf({ ...service, PreviousSpec }, networks) : []
+  })
+  return { steps, skipped: [] }
 }
 
 function findReasonToSkip(

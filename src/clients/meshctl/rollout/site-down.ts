@@ -6,6 +6,7 @@ import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { CommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
+import { offerDataRollback, readRestorePoint } from './restore-point.ts'
 
 /**
  * Puts the outage, the way back and the age of the last backup into the first line of `failure`.
@@ -14,19 +15,22 @@ import type { Session } from '../session/session.ts'
  */
 export async function siteDownError(
   session: Session,
-  { Spec }: ApiService,
+  { ID, Spec }: ApiService,
   failure: CommandError,
   isDeploy: boolean,
 ): Promise<CommandError> {
   const stack = isDeploy ? Spec.Labels?.[namespaceLabel] : undefined
   const command = stack === undefined ? `service rollback ${Spec.Name}` : `stack rollback ${stack}`
-  const backup = await describeLastBackup(session, Spec.Name)
+  const point = await readRestorePoint(session, stack ?? ID).catch(() => null)
+  const offer = offerDataRollback(point, command.replace('rollback', 'rollback --data'))
+  const codeOnly = async (): Promise<string> =>
+    `\`meshctl ${command}\` restores the previous version, but not its data (${await describeLastBackup(session, Spec.Name)})`
 
   const { what, why, hint } = failure.text
   return new CommandError(failure.exitCode, {
-    what: `the site of ${Spec.Name} is down; \`meshctl ${command}\` restores the previous version, but not its data (${backup})`,
+    what: `the site of ${Spec.Name} is down; ${offer ?? (await codeOnly())}`,
     why: why ? `${what}: ${why}` : what,
-    hint: [hint, migrationHint].filter(Boolean).join('. '),
+    hint: [hint, offer === null && migrationHint].filter(Boolean).join('. '),
   })
 }
 

@@ -80,6 +80,11 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .action(withSession(updateService))
   withWaitFlags(withOptions(service.command('rollback <service>'), checkOptions))
     .description('Revert a service to its previous spec')
+    .option(
+      '--data',
+      'Also return its data to the restore point that `service update --image` has made',
+    )
+    .option('-y, --yes', 'Do not ask for confirmation')
     .action(withSession(rollBackService))
 
   withWaitFlags(service.command('promote <service>'))

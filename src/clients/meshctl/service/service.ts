@@ -34,6 +34,7 @@ import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, withRouteCheck, type WaitFlags } from '../rollout/wait.ts'
 import { pinImage } from '../rollout/image-pin.ts'
+import { rollBackWithData, type RollbackFlags } from '../rollout/data-rollback.ts'
 
 export async function createService(
   session: Session,
@@ -349,8 +350,18 @@ export async function updateService(
 export async function rollBackService(
   session: Session,
   name: string,
-  flags: WaitFlags,
+  flags: RollbackFlags,
 ): Promise<void> {
+  if (flags.data === true) {
+    const service = await findService(session, name)
+    const subject = {
+      title: `service ${service.Spec.Name}`,
+      owner: service.ID,
+      services: [service],
+    }
+    return rollBackWithData(session, subject, flags)
+  }
+
   const submit = async ({ ID, Version, Spec }: ApiService) => {
     if (!(await checkChange(session, { RolledBackServices: [Spec.Name] }, flags))) return 'dry-run'
     return session.client.rollBackService(ID, Version.Index, Spec, { isPreviewed: true })

@@ -37,10 +37,8 @@ export function addStackCommands(
     .action(lazy(async () => (await import('./deploy.ts')).deployStack))
   withWaitFlags(withOptions(stack.command('rollback <stack>'), checkOptions))
     .description('Undo the last deploy of a stack, for the services that it updated')
-    .option(
-      '-y, --yes',
-      'Do not ask for confirmation if a service that writes data would get an earlier image or secret',
-    )
+    .option('--data', 'Also return the data to the restore point that the deploy has made')
+    .option('-y, --yes', 'Do not ask for confirmation')
     .hook('preAction', () => announceContext(local))
     .action(lazy(async () => (await import('./rollback.ts')).rollBackStack))
   withFiles(

@@ -124,7 +124,12 @@ export async function deployStack(
     ),
   }))
   const isDetached = flags.isOn('detach') === true
-  await rollOut(session, stack.name, steps, { ...wait, isDetached, registryAuths })
+  await rollOut(session, stack.name, steps, {
+    ...wait,
+    isDetached,
+    isSwarmCompatible: stack.isSwarmCompatible,
+    registryAuths,
+  })
 
   // The nodes have found the images' `VOLUME`s only now.
   if (isDetached || wait.isQuiet || lines.length === 0) return

@@ -9,7 +9,9 @@ import {
 } from '../../compose/stack/rollback-plan.ts'
 import { checkChange } from '../access/check.ts'
 import { converge } from '../rollout/converge.ts'
-import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { rollBackWithData, type RollbackFlags } from '../rollout/data-rollback.ts'
+import { offerDataRollback, readRestorePoint } from '../rollout/restore-point.ts'
+import { waitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { confirm, forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { servicesOfStack } from './stacks.ts'
@@ -23,13 +25,25 @@ import { servicesOfStack } from './stacks.ts'
 export async function rollBackStack(
   session: Session,
   stack: string,
-  flags: WaitFlags & { readonly yes?: boolean; readonly dryRun?: boolean },
+  flags: RollbackFlags,
 ): Promise<void> {
   const { client, io } = session
   const wait = waitOptions(flags)
-  const networks = await client.call('GET /networks')
   const members = await servicesOfStack(session, stack)
-  const plan = planStackRollback(members, networks)
+  if (flags.data === true) {
+    return rollBackWithData(
+      session,
+      { title: `stack ${stack}`, owner: stack, services: members },
+      flags,
+    )
+  }
+
+  const plan = planStackRollback(members, await client.call('GET /networks'))
+  const offer = offerDataRollback(
+    await readRestorePoint(session, stack),
+    `stack rollback --data ${stack}`,
+  )
+  if (offer !== null) io.err(`warning: this leaves the data as it is; ${offer}\n`)
 
   for (const { name, reason } of plan.skipped) io.out(`skip ${name}: ${reason}\n`)
   for (const warning of describeMixedBuilds(members, plan)) io.err(`warning: ${warning}\n`)

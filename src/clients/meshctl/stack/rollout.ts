@@ -20,6 +20,7 @@ import { nullIfTransient, pollUntil, type WaitOptions } from '../rollout/wait.ts
 import { printUrls } from '../output/service-urls.ts'
 import type { Session } from '../session/session.ts'
 import { StackWaitView, type RolloutRow } from './rollout-view.ts'
+import { RestorePointWatch } from './restore-point-watch.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
 export interface RolloutOptions extends WaitOptions {
@@ -28,6 +29,7 @@ export interface RolloutOptions extends WaitOptions {
    * `depends_on`.
    */
   readonly isDetached: boolean
+  readonly isSwarmCompatible: boolean
   /** The `X-Registry-Auth` value to submit with each service, by service name. */
   readonly registryAuths: ReadonlyMap<string, string | null>
 }
@@ -116,7 +118,20 @@ class Rollout {
     const { io, client } = this.#session
     const entries = [...this.#entries.values()]
     const routes = new RouteWatch(this.#session, this.#options, (it) => this.#view.printLine(it))
+    const restorePoint = new RestorePointWatch(
+      this.#session,
+      this.#stack,
+      this.#view,
+      this.#options.isQuiet,
+    )
+    await restorePoint.begin(
+      entries.map(({ step }) => step),
+      this.#options.isSwarmCompatible,
+    )
+
     const hasEnded = await pollUntil(io, async () => {
+      await restorePoint.poll()
+      if (restorePoint.isUndone) skipPending(entries)
       for (const entry of entries) await this.#advance(entry)
       const isSubmitted = !entries.some(isPending)
       if (this.#options.isDetached && isSubmitted) return true
@@ -133,7 +148,10 @@ class Rollout {
     this.#view.end()
     // The failure of a service that others need only optionally still fails the command.
     const waits = waitsOf(entries)
-    if (routes.failure || waits.some(({ failure }) => failure)) this.#warnOfPartialDeploy(entries)
+    if (routes.failure || waits.some(({ failure }) => failure)) {
+      await restorePoint.explainFailure()
+      if (!restorePoint.isUndone) this.#warnOfPartialDeploy(entries)
+    }
     const { isDetached, isQuiet } = this.#options
     const updates = isDetached ? [] : waitsOf(entries.filter(isServiceUpdate))
     await printDisruptions(this.#session, updates, this.#options)
@@ -360,6 +378,13 @@ const isServiceUpdate = ({ step }: Entry): boolean =>
   step.action === 'update' && !isJob(step.spec.Mode)
 
 const isPending = ({ wait, blockedBy }: Entry): boolean => wait === null && blockedBy === null
+
+/** Keeps the new version from the services that still wait, because the data returns to the old version. */
+function skipPending(entries: readonly Entry[]): void {
+  for (const entry of entries.filter(isPending)) {
+    entry.blockedBy = entry.step.dependencies[0]?.service ?? 'the deploy'
+  }
+}
 
 /** Whether a service is submitted, and has not failed. */
 const isWatched = (entry: Entry): entry is SubmittedEntry => entry.wait?.failure === null

@@ -36,6 +36,7 @@ import type { LinkReport, NodeLinks } from '../links.ts'
 import type * as objects from '../objects.ts'
 import type { CreateResult, EmptyResult, WriteResult } from '../objects.ts'
 import type * as recovery from '../recovery.ts'
+import type { RestorePointReport, RestorePointRequest } from '../restore-points.ts'
 import type { RouteDetails } from '../route-details.ts'
 import type { ApiRouteExplanation, RouteQuestion } from '../route-explanation.ts'
 import type { ApiSettings, GivenSetting } from '../settings.ts'
@@ -241,6 +242,12 @@ export interface Endpoints extends DataEndpoints {
   'POST /mesh/users/create': { body: requests.UserRequest; response: extensions.CreatedUser }
   'DELETE /mesh/users/{}': { response: null }
   'GET /mesh/audit': { query: requests.AuditQuery; response: extensions.AuditReport[] }
+
+  /** The parameter is the name of a stack, or the id of a service. */
+  'GET /mesh/restore-points/{}': { response: RestorePointReport }
+  /** Begins the restore point of a stack's deploy. The response is null if the deploy needs none. */
+  'POST /mesh/restore-points/{}': { body: RestorePointRequest; response: RestorePointReport | null }
+  'POST /mesh/restore-points/{}/rollback': { body: { ID: string }; response: WriteResult }
 
   /** Lists the cluster's volumes. `filters` is `ListFilters` as JSON. */
   'GET /mesh/volumes': { query: Stale & { filters?: string }; response: VolumeReport[] }

@@ -265,6 +265,11 @@ async function whilePaused(
   const ids = writers.filter(({ isPaused }) => !isPaused).map(({ id }) => id)
   const requireUnchanged = async (): Promise<void> => {
     const now = await writersOf(sources, context)
+    if (
+      sources.some(({ volume }) => volumeById(context.catalog(), volume.id)?.body.HeldForRollback)
+    ) {
+      throw backupFault('a rollback was replacing the data during the copy')
+    }
     if (now.length === writers.length && now.every(({ isPaused }) => isPaused)) return
     throw backupFault('a task was started or stopped during the copy')
   }

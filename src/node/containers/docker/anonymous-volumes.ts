@@ -64,7 +64,8 @@ const neverAborted = new AbortController().signal
 const isFilledFromImage = ({ VolumeOptions }: Mount): boolean =>
   VolumeOptions?.Labels?.[anonymousPathLabel] !== undefined && VolumeOptions.NoCopy !== true
 
-const originPath = ({ directory }: VolumePaths): string => join(directory, 'image.json')
+/** The path of the file that says which image has filled a volume. */
+export const originPath = ({ directory }: VolumePaths): string => join(directory, 'image.json')
 
 const writeOrigin = (paths: VolumePaths, origin: VolumeOrigin): Promise<void> =>
   replaceFile(originPath(paths), JSON.stringify(origin))

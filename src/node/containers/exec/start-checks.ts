@@ -142,9 +142,8 @@ export class StartChecks {
    */
   #passes(info: ContainerInspectInfo): Promise<boolean> {
     const { clock, access } = this.#deps
-    const { Healthcheck, Shell } = info.Config as typeof info.Config & { Shell?: string[] | null }
-    const [kind, ...words] = Healthcheck?.Test ?? []
-    const Cmd = kind === 'CMD-SHELL' ? [...(Shell ?? ['/bin/sh', '-c']), ...words] : words
+    const { Healthcheck } = info.Config
+    const Cmd = healthCommandOf(info)
     const spec = { Cmd, Env: [], User: '', WorkingDir: '', AttachStdin: false, Terminal: null }
     const timeoutMs = (Healthcheck?.Timeout || defaultDurationNs) / 1e6
     const intervalMs = (Healthcheck?.Interval || defaultDurationNs) / 1e6
@@ -157,4 +156,11 @@ export class StartChecks {
       return isInTime && (await command.exitCode()) === 0
     })
   }
+}
+
+/** Returns the command of a container's health check. It is empty without a check. */
+export function healthCommandOf({ Config }: ContainerInspectInfo): string[] {
+  const { Healthcheck, Shell } = Config as typeof Config & { Shell?: string[] | null }
+  const [kind, ...words] = Healthcheck?.Test ?? []
+  return kind === 'CMD-SHELL' ? [...(Shell ?? ['/bin/sh', '-c']), ...words] : words
 }

@@ -238,6 +238,7 @@ test("no list has a neighbour's marker, and its objects look like missing object
     'GET /distribution/{}/json': ['marker:1'],
     'POST /mesh/images/{}/ports': ['marker:1'],
     'POST /services/{}/registry-auth': services,
+    'GET /mesh/restore-points/{}': ['shop_admin', id],
     [`POST /services/{}/update?version=${version}`]: services,
     'POST /secrets/{}/update?version=1': ['shop_admin_key'],
   }

@@ -1,0 +1,253 @@
+// Begins the restore point of a deploy, or that of one service whose image changes.
+import { generateId } from '#mesh/base/ids.ts'
+import type { Random } from '#mesh/base/random.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
+import { deployNumberOf } from '#model/deploy-mark.ts'
+import { nodeById } from '#model/node.ts'
+import type { ClusterView } from '#model/observed.ts'
+import type { RestorePointRequest } from '#model/responses/restore-points.ts'
+import {
+  isRollback,
+  serviceById,
+  servicesInStack,
+  stackOfService,
+  type ServiceView,
+} from '#model/service.ts'
+import { tasksOfService } from '#model/task.ts'
+import { isNodeLost } from '#model/volumes/copies.ts'
+import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import {
+  isActive,
+  isBeingMade,
+  isRollingBack,
+  maxCopiedBytes,
+  storeRestorePoint,
+  restorePointOf,
+  restorePointsOf,
+  servicesOfOwner,
+  type CopiedVolume,
+  type OmittedData,
+  type RestorePoint,
+} from '#model/volumes/restore-point.ts'
+import { mountsOfSlots } from '#model/volumes/users.ts'
+import { isOnSharedStorage, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import { conflict } from '../server/api-error.ts'
+import { isUnproven } from '../services/rollback-target.ts'
+import { withKeptFolders } from '#model/volumes/kept-folders.ts'
+import { usedRoutePorts } from '#model/cluster/edge.ts'
+
+/** The state in which a restore point begins. */
+export interface BeginContext {
+  readonly view: ClusterView
+  readonly nowMs: number
+  readonly random: Random
+}
+
+/** The first release whose nodes know restore points. */
+const firstRelease = '1.3'
+
+/** The most JSON text of the saved specs. All of them must fit into one write of the leader. */
+const maxSpecsLength = 512 * 1024
+
+const maxVolumes = 32
+
+/**
+ * Returns the changes that give a stack a restore point for a deploy. There are none if it has no kept data.
+ *
+ * @throws ApiError 409 during a rollback with data.
+ */
+export function beginForDeploy(
+  context: BeginContext,
+  stack: string,
+  wanted: RestorePointRequest,
+): Change[] {
+  const { catalog } = context.view
+  const { Deploy } = wanted
+  const services = servicesInStack(catalog, stack)
+  const Sites = services
+    .filter(
+      (it) =>
+        wanted.Undo.includes(it.name) && it.ports.length + usedRoutePorts(catalog, it).length > 0,
+    )
+    .map(({ id }) => id)
+  const undo = Sites.length > 0 && { Undo: { Sites, Nodes: [] } }
+
+  const earlier = restorePointOf(catalog, stack)
+  if (earlier && isRollingBack(earlier)) {
+    const hint = `\`meshctl stack rollback --data ${stack}\` waits for that`
+    throw conflict(`stack ${stack} is being rolled back with its data`, undefined, hint)
+  }
+
+  const isReplacedWithData = (service: ServiceView): boolean =>
+    wanted.Replaced.includes(service.name) && mountsOfSlots(service, writesData).length > 0
+  if (!wanted.ChangesImage && !services.some(isReplacedWithData)) return []
+
+  if (earlier && (isBeingMade(earlier) || followsFailure(context, stack, earlier))) {
+    const { Undo: _earlier, ...kept } = earlier
+    const isFresh = earlier.Phase === 'copying' && kept.Omitted.length === 0
+    const UndoObstacle = 'the restore point is that of an earlier deploy'
+    return store(catalog, stack, {
+      ...kept,
+      Deploy,
+      ...(isFresh && undo ? undo : { UndoObstacle }),
+    })
+  }
+
+  const point = planRestorePoint(context, stack, services)
+  if (point === null) return store(catalog, stack, null)
+  const [omitted] = point.Omitted
+  const window =
+    omitted || point.Obstacle
+      ? { UndoObstacle: `the restore point lacks ${omitted?.Name ?? 'the data'}` }
+      : undo
+  return replaceOverlapping(catalog, stack, { ...point, Stack: stack, Deploy, ...window })
+}
+
+/** Returns the changes that give a service a restore point of its own data, if its next spec needs one. */
+export function beginForService(context: BeginContext, next: ServiceView): Change[] {
+  const { catalog } = context.view
+  const service = serviceById(catalog, next.id)
+  if (!service || next.template.image === service.template.image || isRollback(next.body)) return []
+
+  const deploy = deployNumberOf(next.body.Spec)
+  const ofStack = restorePointOf(catalog, stackOfService(service) ?? '')
+  const isCovered = deploy > deployNumberOf(service.body.Spec) && deploy === ofStack?.Deploy
+  const own = restorePointOf(catalog, service.id)
+  if (isCovered || (own && isInUse(context, service.id, own))) return []
+
+  const point = planRestorePoint(context, service.id, [service])
+  return point?.Phase === 'copying' ? replaceOverlapping(catalog, service.id, point) : []
+}
+
+const isInUse = (context: BeginContext, owner: string, point: RestorePoint): boolean =>
+  isActive(point) || followsFailure(context, owner, point)
+
+/**
+ * Whether a later version has run on the data, and has not worked. The data may be damaged then, so the
+ * restore point stays, as the rollback target does.
+ */
+function followsFailure(
+  { view: { catalog }, nowMs }: BeginContext,
+  owner: string,
+  point: RestorePoint,
+): boolean {
+  const hasFailed = (service: ServiceView): boolean => {
+    const { JobStatus, UpdateStatus } = service.body
+    if (JobStatus) return service.mesh.schedule === null && JobStatus.State !== 'completed'
+    return UpdateStatus?.State === 'paused' || isUnproven(catalog, service, nowMs)
+  }
+  const hasRun = ({ id }: ServiceView): boolean =>
+    tasksOfService(catalog, id).some(
+      ({ specVersion, state }) =>
+        specVersion > point.Index && ['starting', 'running', 'complete', 'failed'].includes(state),
+    )
+  const services = point.Phase === 'ready' ? servicesOfOwner(catalog, owner, point) : []
+  return services.some((service) => hasRun(service) && hasFailed(service))
+}
+
+/** Builds a new restore point. Returns null if the services have no data, or if a node is too old for it. */
+function planRestorePoint(
+  context: BeginContext,
+  owner: string,
+  services: readonly ServiceView[],
+): RestorePoint | null {
+  const { view, nowMs, random } = context
+  const { catalog } = view
+  const copied = new Map<string, CopiedVolume>()
+  const omitted = new Map<string, OmittedData>()
+  for (const service of services) {
+    const uses = withKeptFolders(catalog, service, mountsOfSlots(service, writesData)).map(
+      (mount) => {
+        const volume = volumesNamed(catalog, mount.source).find((it) =>
+          it.body.Services.includes(service.name),
+        )
+        return { mount, volume, Reason: findReasonToOmit(context, owner, mount, volume) }
+      },
+    )
+    // A program may need all its files from one instant, unless a label says otherwise.
+    const lacking = uses.find(
+      ({ mount, Reason }) => Reason && mount.class === 'kept' && !mount.isExcluded,
+    )
+
+    for (const { mount, volume, Reason: own } of uses) {
+      const Reason = own ?? (lacking && `it belongs with ${lacking.mount.source}`)
+      if (Reason) omitted.set(mount.source, { Name: mount.source, Reason })
+      else if (volume?.home) {
+        copied.set(volume.id, {
+          ID: volume.id,
+          Name: volume.name,
+          Home: volume.home,
+          Epoch: volume.epoch,
+        })
+      }
+    }
+  }
+  if (copied.size + omitted.size === 0 || nodesOlderThan(catalog, firstRelease).length > 0)
+    return null
+
+  const Volumes = [...copied.values()].filter(({ Name }) => !omitted.has(Name))
+  const Specs = Object.fromEntries(services.map(({ id, body }) => [id, body.Spec]))
+  const isTooLarge = JSON.stringify(Specs).length > maxSpecsLength || Volumes.length > maxVolumes
+  const isMade = Volumes.length > 0 && !isTooLarge
+  const Reason = `it would have more than ${maxVolumes} volumes, or ${maxSpecsLength / 1024} KB of specs`
+  return {
+    Id: generateId(random),
+    Deploy: 0,
+    Index: catalog.index,
+    Specs: isMade ? Specs : {},
+    Volumes: Volumes.slice(0, maxVolumes),
+    Omitted: [...omitted.values()].slice(0, maxVolumes),
+    Phase: isMade ? 'copying' : 'skipped',
+    Step: 1,
+    StepAtMs: nowMs,
+    ...(isTooLarge && { Obstacle: { Reason } }),
+  }
+}
+
+/** Says why a restore point lacks the data of a mount. */
+function findReasonToOmit(
+  context: BeginContext,
+  owner: string,
+  mount: ClassifiedMount,
+  volume: VolumeView | undefined,
+): string | null {
+  const { catalog, observed } = context.view
+  if (mount.isExcluded) return 'a label excludes it from backups'
+  if (mount.class === 'shared' || (volume && isOnSharedStorage(volume.body)))
+    return 'it is on shared storage'
+  if (mount.class !== 'kept' || mount.isPerSlot) return 'each replica or node has data of its own'
+  if (!volume?.home) return 'it has no home yet'
+
+  const home = nodeById(catalog, volume.home)
+  if (isNodeLost(context.view, volume.home)) return `${home?.name ?? 'its home'} is down`
+  if (home?.runtime !== 'docker') return 'its home has no container engine'
+  if ((volume.body.Transfer ?? volume.body.Setup) !== undefined)
+    return 'it is being moved or restored'
+  const bytes = observed.volumes.get(volume.home)?.get(volume.name)?.sizeBytes ?? 0
+  if (bytes > maxCopiedBytes) return `it has more than ${maxCopiedBytes / 1024 ** 3} GiB`
+
+  const isTaken = restorePointsOf(catalog).some(
+    ([other, point]) =>
+      other !== owner && hasCopyOf(point, volume.id) && isInUse(context, other, point),
+  )
+  return isTaken ? 'an unfinished update still needs its last restore point' : null
+}
+
+const hasCopyOf = ({ Volumes }: RestorePoint, id: string): boolean =>
+  Volumes.some(({ ID }) => ID === id)
+
+/** Stores a restore point. A volume has one copy, so any other restore point with one of its volumes ends. */
+function replaceOverlapping(catalog: CatalogReader, owner: string, point: RestorePoint): Change[] {
+  const ended = restorePointsOf(catalog)
+    .filter(([other, it]) => other !== owner && point.Volumes.some(({ ID }) => hasCopyOf(it, ID)))
+    .flatMap(([other]) => store(catalog, other, null))
+  return [...ended, ...store(catalog, owner, point)]
+}
+
+/** Builds the changes that store a restore point, or with null delete it. */
+export const store = (
+  catalog: CatalogReader,
+  owner: string,
+  point: RestorePoint | null,
+): Change[] => [storeRestorePoint(catalog, owner, point) ?? []].flat()

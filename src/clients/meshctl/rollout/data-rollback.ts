@@ -1,0 +1,142 @@
+// `stack rollback --data` and `service rollback --data`: return the code and the data to the restore point.
+import { describeObstacle } from '#model/diagnosis/restore-point-rules.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
+import { listOf } from '#model/formats/words.ts'
+import { isJob } from '#model/jobs/job.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import type { RestorePointReport } from '#model/responses/restore-points.ts'
+import { describeRollback, planReturn } from '../../compose/stack/rollback-plan.ts'
+import { checkChange } from '../access/check.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import { confirm, forEachItem, type Session } from '../session/session.ts'
+import { converge } from './converge.ts'
+import {
+  describeAge,
+  describeOmitted,
+  describeSetAside,
+  readRestorePoint,
+} from './restore-point.ts'
+import {
+  defaultTimeoutMs,
+  nullIfTransient,
+  pollUntil,
+  waitOptions,
+  type WaitFlags,
+} from './wait.ts'
+
+/** The flags of a rollback. */
+export interface RollbackFlags extends WaitFlags {
+  readonly data?: boolean
+  readonly yes?: boolean
+  readonly dryRun?: boolean
+}
+
+/** The stack or the service that is rolled back. */
+export interface RollbackSubject {
+  /** Such as `stack shop`. */
+  readonly title: string
+  /** The name of the stack, or the id of the service. */
+  readonly owner: string
+  readonly services: readonly ApiService[]
+}
+
+/**
+ * Shows the plan, asks, and waits until the services run again. If such a rollback is in progress, it only waits.
+ *
+ * @throws CommandError (conflict) without a restore point.
+ */
+export async function rollBackWithData(
+  session: Session,
+  subject: RollbackSubject,
+  flags: RollbackFlags,
+): Promise<void> {
+  const { client, io } = session
+  const { title, owner, services } = subject
+  const wait = waitOptions(flags)
+  const point = await readRestorePoint(session, owner)
+  const isInProgress = point?.SetAside !== undefined && point.Phase !== 'restored'
+  if (point === null || (point.Phase !== 'ready' && !isInProgress))
+    throw noRestorePoint(title, point)
+
+  if (!isInProgress) {
+    if (!(await confirmPlan(session, subject, point, flags))) return
+    await client.call('POST /mesh/restore-points/{}/rollback', owner, { body: { ID: point.ID } })
+  }
+  if (flags.detach === true || flags.dryRun === true) return
+
+  const restored = await waitForData(session, subject, wait.timeoutMs ?? defaultTimeoutMs)
+  if (!wait.isQuiet) io.out(`${describeSetAside(restored)}\n`)
+  const lasting = services.filter(({ Spec }) => !isJob(Spec.Mode))
+  await forEachItem(lasting, session, ({ ID }) => converge(session, ID, wait, 'rollback'))
+  if (!wait.isQuiet) io.out(`${title} rolled back, with its data\n`)
+}
+
+/** Prints what a rollback does, and asks. Returns false for a dry run. */
+async function confirmPlan(
+  session: Session,
+  { services }: RollbackSubject,
+  point: RestorePointReport,
+  flags: RollbackFlags,
+): Promise<boolean> {
+  const { client, io } = session
+  const { steps } = planReturn(services, point.Specs, await client.call('GET /networks'))
+  const stopped = steps.filter(
+    ({ changes, service }) => changes.length === 0 && isStopped(service.PreviousSpec?.Labels),
+  )
+  const volumes = listOf(point.Volumes.map(({ Name }) => Name))
+  const lines = [
+    ...describeRollback({ steps: steps.filter((it) => !stopped.includes(it)), skipped: [] }),
+    ...stopped.map(({ service }) => `stop service ${service.Spec.Name}, which was created since`),
+    `return ${volumes} to the restore point ${describeAge(point)}`,
+    '  every write since then is taken out, and set aside for seven days',
+  ]
+  if (flags.dryRun === true || flags.yes !== true || !waitOptions(flags).isQuiet)
+    io.out(`${lines.join('\n')}\n`)
+  for (const text of describeOmitted(point)) io.err(`warning: ${text}; that data stays as it is\n`)
+
+  if (!(await checkChange(session, { Services: point.Specs }, flags, { listsOn: 'out' })))
+    return false
+  if (flags.yes !== true) await confirm(session, 'Roll back the code and the data?')
+  return true
+}
+
+/** Waits until the data has returned. */
+async function waitForData(
+  session: Session,
+  { title, owner }: RollbackSubject,
+  timeoutMs: number,
+): Promise<RestorePointReport> {
+  const { io } = session
+  const deadlineMs = io.nowMs() + timeoutMs
+  let point = null as RestorePointReport | null
+  const isOver = (): boolean => point?.Phase === 'restored' || point?.Phase === 'ready'
+  const hasEnded = await pollUntil(io, async () => {
+    point = (await readRestorePoint(session, owner).catch(nullIfTransient)) ?? point
+    return isOver() || io.nowMs() >= deadlineMs
+  })
+  if (point?.Phase === 'restored') return point
+
+  const why = point?.Obstacle ? describeObstacle(point.Obstacle) : ''
+  if (isOver())
+    throw new CommandError(exitCodes.error, { what: `${title} was not rolled back`, why })
+  throw new CommandError(hasEnded ? exitCodes.notConverged : exitCodes.interrupted, {
+    what: `stopped waiting; the rollback of ${title} continues in the background`,
+    why,
+    hint: 'repeat the command to wait again',
+  })
+}
+
+function noRestorePoint(title: string, point: RestorePointReport | null): CommandError {
+  const why =
+    point === null
+      ? 'a deploy makes one if it changes an image or replaces a task with data, and it is kept for seven days'
+      : ({
+          restored: 'its data has already returned to it',
+          skipped: describeOmitted(point).join('; '),
+        }[point.Phase as string] ?? 'it is still being made')
+  return new CommandError(exitCodes.conflict, {
+    what: `${title} has no restore point`,
+    why,
+    hint: '`meshctl volume restore` returns the data of a backup',
+  })
+}

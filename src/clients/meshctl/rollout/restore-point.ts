@@ -1,0 +1,46 @@
+// Reads a restore point, and words what it has and lacks.
+import { describeObstacle } from '#model/diagnosis/restore-point-rules.ts'
+import { humanDuration } from '#model/formats/units.ts'
+import { listOf } from '#model/formats/words.ts'
+import type { RestorePointReport } from '#model/responses/restore-points.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import type { Session } from '../session/session.ts'
+
+/** Turns "there is none" into null. A manager of the previous release refuses the request to a releaser. */
+export function nullWithoutRestorePoint(error: unknown): null {
+  if ([403, 404].includes(refusalOf(error)?.status ?? 0)) return null
+  throw error
+}
+
+/** Reads the restore point of a stack by its name, or that of a service by its id. Null if there is none. */
+export const readRestorePoint = (
+  { client }: Session,
+  owner: string,
+): Promise<RestorePointReport | null> =>
+  client.call('GET /mesh/restore-points/{}', owner).catch(nullWithoutRestorePoint)
+
+/** Words the age of a restore point, such as "from 3 minutes ago". */
+export const describeAge = ({ AgeMs = 0 }: RestorePointReport): string =>
+  `from ${humanDuration(AgeMs).toLowerCase()} ago`
+
+/** Offers the command that returns code and data, if the restore point allows it. */
+export const offerDataRollback = (
+  point: RestorePointReport | null,
+  command: string,
+): string | null =>
+  point?.Phase === 'ready'
+    ? `\`meshctl ${command}\` returns the code, and the data ${describeAge(point)}`
+    : null
+
+/** Words each piece of data that a restore point lacks. */
+export const describeOmitted = ({ Omitted }: RestorePointReport): string[] =>
+  Omitted.map(({ Name, BackupAgeMs, ...obstacle }) => {
+    const backup = BackupAgeMs === undefined ? 'never' : `${humanDuration(BackupAgeMs)} ago`
+    return `no restore point of ${Name}, because ${describeObstacle(obstacle)} (last backup: ${backup})`
+  })
+
+/** Says where a rollback has put the data that it has replaced. */
+export function describeSetAside({ Volumes, SetAside }: RestorePointReport): string {
+  const copies = Volumes.map(({ Name, Node }) => `${Node}/${SetAside} of ${Name}`)
+  return `what was written since the restore point is set aside for seven days, as ${listOf(copies)}`
+}

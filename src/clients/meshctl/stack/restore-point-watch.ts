@@ -1,0 +1,112 @@
+// Asks for the restore point of a deploy, and tells the operator what becomes of it. The leader does the rest.
+import { listOf } from '#model/formats/words.ts'
+import { deployNumberOf } from '#model/deploy-mark.ts'
+import { isJob } from '#model/jobs/job.ts'
+import type { RestorePointReport } from '#model/responses/restore-points.ts'
+import type { ServiceStep } from '../../compose/stack/plan.ts'
+import {
+  describeOmitted,
+  describeSetAside,
+  nullWithoutRestorePoint,
+  offerDataRollback,
+  readRestorePoint,
+} from '../rollout/restore-point.ts'
+import { nullIfTransient } from '../rollout/wait.ts'
+import type { Session } from '../session/session.ts'
+import type { StackWaitView } from './rollout-view.ts'
+
+/** The fields of a spec whose change leaves its tasks as they are. */
+const inPlaceFields =
+  /^(?:Labels\.(?!mesh\.container\.)|Replicas|Ports|Placement|(?:Update|Rollback)Config|RestartPolicy)/
+
+/** Whether the default applies to the failure of a service's update. */
+const mayUndo = ({ spec, written }: ServiceStep): boolean =>
+  !isJob(spec.Mode) &&
+  !written.deploy?.update_config?.failure_action &&
+  spec.UpdateConfig?.FailureAction !== 'continue'
+
+/** The restore point of one deploy. It does nothing if the stack has no data. */
+export class RestorePointWatch {
+  readonly #session: Session
+  readonly #stack: string
+  readonly #view: Pick<StackWaitView, 'printLine' | 'warn'>
+  readonly #isQuiet: boolean
+  readonly #printed = new Set<string>()
+  #point: RestorePointReport | null = null
+
+  constructor(session: Session, stack: string, view: StackWaitView, isQuiet: boolean) {
+    this.#session = session
+    this.#stack = stack
+    this.#view = view
+    this.#isQuiet = isQuiet
+  }
+
+  /** Whether the stack returns to the restore point, so that no further service may get the new version. */
+  get isUndone(): boolean {
+    return this.#point?.SetAside !== undefined
+  }
+
+  /** Begins the restore point. It must precede the first write of a service. */
+  async begin(steps: readonly ServiceStep[], isSwarmCompatible: boolean): Promise<void> {
+    const replaced = steps.filter(({ changes }) =>
+      changes.some(({ field }) => !inPlaceFields.test(field)),
+    )
+    if (replaced[0] === undefined) return
+
+    const body = {
+      Deploy: deployNumberOf(replaced[0].spec),
+      ChangesImage: replaced.some(({ changes }) => changes.some(({ field }) => field === 'Image')),
+      Replaced: replaced.map(({ spec }) => spec.Name),
+      Undo: isSwarmCompatible ? [] : replaced.filter(mayUndo).map(({ spec }) => spec.Name),
+    }
+    const begun = this.#session.client.call('POST /mesh/restore-points/{}', this.#stack, { body })
+    this.#show(await begun.catch(nullWithoutRestorePoint))
+  }
+
+  /** Reads the restore point again, and prints what is new. */
+  async poll(): Promise<void> {
+    if (this.#point === null) return
+    const point = await readRestorePoint(this.#session, this.#stack).catch(nullIfTransient)
+    if (point?.ID === this.#point.ID) this.#show(point)
+  }
+
+  /** Says after a failed deploy what has become of the data, or how it returns. */
+  async explainFailure(): Promise<void> {
+    await this.poll()
+    const { io } = this.#session
+    const point = this.#point
+    if (point?.Phase === 'restored') {
+      return io.err(
+        `The deploy was undone, data included. No client had reached it; ${describeSetAside(point)}\n`,
+      )
+    }
+
+    const offer = offerDataRollback(point, `stack rollback --data ${this.#stack}`)
+    const why = point?.UndoObstacle ? `, because ${point.UndoObstacle}` : ''
+    if (offer !== null) io.err(`warning: the data was not rolled back${why}; ${offer}\n`)
+  }
+
+  #show(point: RestorePointReport | null): void {
+    this.#point = point
+    if (point === null) return
+    for (const text of describeOmitted(point)) if (this.#isNew(text)) this.#view.warn(text)
+
+    const volumes = listOf(point.Volumes.map(({ Name }) => Name))
+    const isKept = point.Phase === 'ready' && !this.#printed.has('copying')
+    const lines: Partial<Record<RestorePointReport['Phase'], string>> = {
+      copying: `making a restore point of ${volumes}`,
+      ready: isKept
+        ? 'the restore point from before the failed deploy stays'
+        : 'the restore point is made',
+    }
+    const line = this.isUndone
+      ? 'the new version has failed; returning to the restore point'
+      : lines[point.Phase]
+    const isNew = this.#isNew(this.isUndone ? 'undone' : point.Phase)
+    if (line !== undefined && isNew && !this.#isQuiet) this.#view.printLine(line)
+  }
+
+  #isNew(key: string): boolean {
+    return !this.#printed.has(key) && Boolean(this.#printed.add(key))
+  }
+}

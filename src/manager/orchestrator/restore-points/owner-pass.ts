@@ -1,0 +1,68 @@
+// One restore point in one pass, with the services and tasks that it concerns.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { RestorePointRecord } from '#model/observed.ts'
+import type { ServiceView } from '#model/service.ts'
+import type { TaskView } from '#model/task.ts'
+import {
+  reportOf,
+  servicesOfOwner,
+  type CopiedVolume,
+  type RestorePoint,
+} from '#model/volumes/restore-point.ts'
+import type { ChangeSet } from '../change-set.ts'
+
+/** What the rules for one restore point read. The owner's services are in the scope of the pass. */
+export class OwnerPass {
+  readonly changeSet: ChangeSet
+  readonly owner: string
+  readonly point: RestorePoint
+  readonly services: readonly ServiceView[]
+
+  constructor(changeSet: ChangeSet, owner: string, point: RestorePoint) {
+    this.changeSet = changeSet
+    this.owner = owner
+    this.point = point
+    this.services = servicesOfOwner(changeSet.catalog, owner, point).map(
+      (stored) => changeSet.service(stored.id) ?? stored,
+    )
+  }
+
+  /** The tasks of the services, with the edits of the pass. */
+  get tasks(): TaskView[] {
+    return this.services.flatMap(({ id }) => this.changeSet.tasksOf(id))
+  }
+
+  /** Returns a node's report on the current phase. */
+  reportOf(node: NodeId): RestorePointRecord | undefined {
+    return reportOf(this.changeSet.observed, this.point, node)
+  }
+
+  /** Whether the phase has lasted for `limitMs` under this leader. Otherwise it asks for a pass at that time. */
+  hasLasted(limitMs: number): boolean {
+    const { nowMs, leadsSinceMs } = this.changeSet
+    const { StepAtMs } = this.point
+    const sinceMs = StepAtMs > nowMs ? leadsSinceMs : Math.max(StepAtMs, leadsSinceMs)
+    if (nowMs - sinceMs >= limitMs) return true
+    this.changeSet.requeueAt(null, sinceMs + limitMs)
+    return false
+  }
+
+  /** Whether the leader has given a node up. */
+  isDown(node: NodeId): boolean {
+    return (this.changeSet.node(node)?.state ?? 'down') === 'down'
+  }
+
+  nameOf(node: NodeId): string {
+    return this.changeSet.node(node)?.name ?? node
+  }
+}
+
+/** Whether a volume still has the data from which the copy was made. */
+export function isInPlace({ volumes }: ChangeSet, { ID, Home, Epoch }: CopiedVolume): boolean {
+  const volume = volumes.get(ID)
+  return volume?.home === Home && volume.epoch === Epoch
+}
+
+/** Whether a task's container may run now. */
+export const mayRun = ({ desired, node, hasEnded }: TaskView): boolean =>
+  node !== null && !hasEnded && desired !== 'ready'

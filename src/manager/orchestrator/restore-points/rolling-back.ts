@@ -1,0 +1,175 @@
+// Takes a stack back to its restore point: its tasks stop, its specs and data return, and its tasks start.
+import { findReturnObstacle, returnToRestorePoint } from '#model/data-rollback.ts'
+import { tasksOfNode } from '#model/task.ts'
+import {
+  homesOf,
+  inPhase,
+  volumesByRollback,
+  type RestorePoint,
+  type RestorePointObstacle,
+} from '#model/volumes/restore-point.ts'
+import type { ChangeSet } from '../change-set.ts'
+import { stopTask } from '../task-lifecycle.ts'
+import { isBackend, isReplacedByRollback } from './gates.ts'
+import { isInPlace, type OwnerPass } from './owner-pass.ts'
+import { closeUndoWindow } from './undo-window.ts'
+
+/** Longest time of each phase before `installing`. It is enough for a node to reboot. */
+const maxPhaseMs = 10 * 60_000
+
+/** Longest wait of the other tasks for the backends to run. */
+const maxBackendStartMs = 20_000
+
+/** Returns the restore point after the next step of its rollback. */
+export function advanceRollback(pass: OwnerPass): RestorePoint {
+  const { changeSet, point } = pass
+  if (point.Phase === 'starting') {
+    const isDue = areBackendsRunning(pass) || pass.hasLasted(maxBackendStartMs)
+    return isDue ? inPhase(point, 'restored', changeSet.nowMs) : point
+  }
+  if (point.Phase === 'installing') return install(pass)
+
+  const obstacle = findObstacle(pass)
+  if (obstacle !== null) return giveUp(pass, obstacle)
+
+  // Requests in flight end before the database stops.
+  if (!stopTasks(pass, { isBackendStopped: point.Phase !== 'draining' })) return point
+  holdVolumes(pass)
+  if (point.Phase === 'draining') {
+    stopTasks(pass, { isBackendStopped: true })
+    return inPhase(point, 'holding', changeSet.nowMs)
+  }
+  if (!areVolumesUnused(pass)) return point
+  return point.Phase === 'holding' ? inPhase(point, 'preparing', changeSet.nowMs) : commit(pass)
+}
+
+/** Finds what ends a rollback that has changed nothing yet. */
+function findObstacle(pass: OwnerPass): RestorePointObstacle | null {
+  const { changeSet, point } = pass
+  if (point.Rollback?.Cause !== undefined && point.Undo === undefined) {
+    return { Reason: point.UndoObstacle ?? 'the undo is no longer safe' }
+  }
+
+  for (const volume of point.Volumes) {
+    const { ID, Name, Home } = volume
+    const isMoving = changeSet.volumes.get(ID)?.body.Transfer !== undefined
+    if (isMoving || !isInPlace(changeSet, volume))
+      return { Reason: `volume ${Name} is being moved or restored` }
+
+    const Err = pass.reportOf(Home)?.error
+    if (Err !== undefined) return { Reason: `${pass.nameOf(Home)} cannot restore its data`, Err }
+  }
+
+  if (!pass.hasLasted(maxPhaseMs)) return null
+  const awaited = point.Phase === 'preparing' ? 'a node has not answered' : 'a task has not stopped'
+  return { Reason: `${awaited} within ${maxPhaseMs / 60_000} minutes` }
+}
+
+/** Ends a rollback before it has changed anything. The tasks start again, and a failed update takes its usual course. */
+function giveUp({ point, changeSet }: OwnerPass, Obstacle: RestorePointObstacle): RestorePoint {
+  const { Rollback: _ended, ...rest } = closeUndoWindow(point, Obstacle.Reason)
+  return inPhase({ ...rest, Obstacle }, 'ready', changeSet.nowMs)
+}
+
+/** Stops the tasks that the rollback replaces, and returns whether all of those have ended. */
+function stopTasks(
+  pass: OwnerPass,
+  { isBackendStopped }: { readonly isBackendStopped: boolean },
+): boolean {
+  const { changeSet, point, services } = pass
+  const tasks = services
+    .filter((service) => isReplacedByRollback(changeSet, point, service))
+    .filter((service) => isBackendStopped || !isBackend(changeSet, point, service))
+    .flatMap(({ id }) => changeSet.tasksOf(id))
+  for (const task of tasks)
+    if (task.isRunnable && !task.hasEnded) stopTask(changeSet, task, 'volume-moved')
+  return tasks.every(({ node, hasEnded }) => node === null || hasEnded || pass.isDown(node))
+}
+
+/** Holds the volumes, which also stops the tasks of other stacks on them. */
+function holdVolumes({ changeSet, point, owner }: OwnerPass): void {
+  for (const copied of point.Volumes) {
+    const volume = changeSet.volumes.get(copied.ID)
+    if (volume === undefined || !isInPlace(changeSet, copied)) continue
+    changeSet.volumes.replace(volume, { ...volume.body, HeldForRollback: owner })
+  }
+}
+
+/** Lets the tasks start on each volume whose rollback has ended. */
+export function releaseVolumes(changeSet: ChangeSet): void {
+  const { catalog, volumes } = changeSet
+  for (const owner of catalog.keys(volumesByRollback)) {
+    const phase = changeSet.restorePointOf(owner)?.Phase
+    if (phase === 'holding' || phase === 'preparing' || phase === 'installing') continue
+
+    for (const volume of catalog
+      .lookup(volumesByRollback, owner)
+      .flatMap(({ id }) => volumes.get(id) ?? [])) {
+      const { HeldForRollback: _ended, ...body } = volume.body
+      volumes.replace(volume, body)
+    }
+  }
+}
+
+const areVolumesUnused = ({ changeSet, point }: OwnerPass): boolean =>
+  point.Volumes.every(({ ID, Home }) =>
+    tasksOfNode(changeSet.catalog, Home)
+      .flatMap(({ id }) => changeSet.task(id) ?? [])
+      .every(({ hasEnded, body }) => hasEnded || !body.KeptVolumes?.includes(ID)),
+  )
+
+/** Begins the part that cannot be given up, once every node has agreed. */
+function commit(pass: OwnerPass): RestorePoint {
+  const { changeSet, point, services } = pass
+  const { Rollback, Undo, ...rest } = point
+  const nodes = [...homesOf(point), ...(Undo?.Nodes ?? [])]
+  if (Rollback === undefined || !nodes.every((node) => pass.reportOf(node))) return point
+
+  const Reason = findReturnObstacle(point, services, changeSet)
+  if (Reason !== null) return giveUp(pass, { Reason })
+  const Index = changeSet.catalog.index
+  return inPhase({ ...rest, Rollback: { ...Rollback, Index } }, 'installing', changeSet.nowMs)
+}
+
+/** Returns the specs, and waits for the homes. An operator's `volume restore` ends the wait for a lost home. */
+function install(pass: OwnerPass): RestorePoint {
+  const { changeSet, services } = pass
+  const { Obstacle: _former, ...point } = pass.point
+  holdVolumes(pass)
+  stopTasks(pass, { isBackendStopped: true })
+
+  let hasStoredSpecs = true
+  for (const service of services) {
+    const isEarlier = service.specVersion <= (point.Rollback?.Index ?? 0)
+    const result = isEarlier ? returnToRestorePoint(point, service, changeSet) : null
+    if (result === null) continue
+    if (result.kind === 'refused') {
+      return {
+        ...point,
+        Obstacle: { Reason: `${service.name} cannot be rolled back: ${result.problem}` },
+      }
+    }
+    changeSet.replaceService(service, result.body, result.claims)
+    hasStoredSpecs = false
+  }
+
+  for (const { Home } of point.Volumes.filter((volume) => isInPlace(changeSet, volume))) {
+    const report = pass.reportOf(Home)
+    const name = pass.nameOf(Home)
+    if (report === undefined) {
+      return pass.isDown(Home) ? { ...point, Obstacle: { Reason: `${name} is down` } } : point
+    }
+    if (report.error !== undefined) {
+      return {
+        ...point,
+        Obstacle: { Reason: `${name} cannot restore its data`, Err: report.error },
+      }
+    }
+  }
+  return hasStoredSpecs ? inPhase(point, 'starting', changeSet.nowMs) : point
+}
+
+const areBackendsRunning = ({ changeSet, point, services }: OwnerPass): boolean =>
+  services
+    .filter((service) => isBackend(changeSet, point, service) && !service.mesh.isStopped)
+    .every(({ id }) => changeSet.tasksOf(id).some((it) => it.isRunnable && it.state === 'running'))

@@ -1,0 +1,28 @@
+// The doctor's findings about restore points.
+import { quote } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { serviceById } from '../service.ts'
+import { restorePointsOf, type RestorePointObstacle } from '../volumes/restore-point.ts'
+import type { Finding } from './report.ts'
+
+/** Words an obstacle, with a node's text as data. */
+export const describeObstacle = ({ Reason, Err }: RestorePointObstacle): string =>
+  Err === undefined ? Reason : `${Reason}: ${quote(Err)}`
+
+/** Reports each rollback with data that cannot go on. Its tasks stay stopped until it does. */
+export function checkDataRollbacks(catalog: CatalogReader): Finding[] {
+  return restorePointsOf(catalog).flatMap(([owner, { Stack, Phase, Obstacle }]): Finding[] => {
+    if (Phase !== 'installing' || Obstacle === undefined) return []
+    const subject = Stack
+      ? `stack ${Stack}`
+      : `service ${serviceById(catalog, owner)?.name ?? owner}`
+    return [
+      {
+        severity: 'error',
+        nodes: [],
+        what: `${subject} stays stopped in its rollback with data, because ${describeObstacle(Obstacle)}`,
+        hint: 'the rollback continues once that is repaired; for data that is lost, choose another copy with `meshctl volume restore`',
+      },
+    ]
+  })
+}

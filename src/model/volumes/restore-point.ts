@@ -1,0 +1,220 @@
+// The `restore-point` kind: a copy of a stack's data from before a deploy, with the specs of that time.
+// The leader advances it in the catalog, and the homes report their work by gossip. Field names are
+// stored, or sent to other nodes.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import {
+  deleteChange,
+  getBody,
+  memoize,
+  newObject,
+  putChange,
+  toJson,
+  typedBody,
+} from '../catalog-object.ts'
+import { jsonEqual } from '../json-equal.ts'
+import type { ServiceSpec, UpdateCause } from '../docker.ts'
+import type { RestorePointRecord, Observed } from '../observed.ts'
+import { serviceById, servicesInStack, stackOfService, type ServiceView } from '../service.ts'
+
+/** The catalog kind. An object's id is its **owner**: the name of a stack, or the id of a service. */
+export const restorePointKind = 'restore-point'
+
+/**
+ * The phases in which a restore point is made. No task of a later spec starts meanwhile.
+ *
+ * - `copying`: the homes copy the data while the old tasks run.
+ * - `stopping`: the old tasks of stop-first services stop.
+ * - `finishing`: the homes pause the remaining writers, add the last changes, and flush the copies.
+ */
+const makingPhases = ['copying', 'stopping', 'finishing'] as const
+
+/**
+ * The phases of a rollback to a restore point. Before `installing`, a failure changes nothing.
+ *
+ * - `draining`: the tasks that call others stop.
+ * - `holding`: the volumes are held, and their tasks stop.
+ * - `preparing`: the homes check their copies, and do all that can fail.
+ * - `installing`: the services get their former specs, and the homes exchange the data.
+ * - `starting`: the tasks that others call start first.
+ */
+const rollbackPhases = ['draining', 'holding', 'preparing', 'installing', 'starting'] as const
+
+/** Where a restore point is. It rests in `ready`, in `skipped` if it could not be made, and in `restored`. */
+export type RestorePointPhase =
+  | (typeof makingPhases)[number]
+  | (typeof rollbackPhases)[number]
+  | 'ready'
+  | 'skipped'
+  | 'restored'
+
+/** A volume whose home has, or is making, a copy. */
+export interface CopiedVolume {
+  readonly ID: string
+  readonly Name: string
+  readonly Home: NodeId
+  readonly Epoch: number
+}
+
+/** Why something cannot be done. `Err` is the text of a node, and so only data. */
+export interface RestorePointObstacle {
+  readonly Reason: string
+  readonly Err?: string
+}
+
+/** Data of the owner that the restore point lacks. */
+export interface OmittedData extends RestorePointObstacle {
+  readonly Name: string
+}
+
+/** The state in which a failed update returns to the restore point by itself. */
+export interface UndoWindow {
+  /** The ids of the services whose failure does that. Their new tasks get no client meanwhile. */
+  readonly Sites: readonly string[]
+  /** The nodes that have had a task of the stack meanwhile. Each must confirm that nobody has used one. */
+  readonly Nodes: readonly NodeId[]
+}
+
+/** A rollback to a restore point. */
+export interface DataRollback {
+  /** The folder in each volume's directory that receives the present data. */
+  readonly Folder: string
+  /** The failure of an update, if that has begun the rollback. */
+  readonly Cause?: UpdateCause
+  /** The catalog's index when `installing` began. A later spec is rolled back, or an operator's choice. */
+  readonly Index?: number
+}
+
+/** The body of a `restore-point` object. */
+export interface RestorePoint {
+  /** Identifies the copies on the disks. */
+  readonly Id: string
+  /** Absent if the owner is a service. */
+  readonly Stack?: string
+  /** The number of the last deploy that relies on it, or 0. */
+  readonly Deploy: number
+  /** The catalog's index when it was begun. A spec with a higher version is later than the data. */
+  readonly Index: number
+  /** By service id: the spec at that time. Workers do not get them. */
+  readonly Specs: Readonly<Record<string, ServiceSpec>>
+  readonly Volumes: readonly CopiedVolume[]
+  readonly Omitted: readonly OmittedData[]
+  readonly Phase: RestorePointPhase
+  /** Rises with each change of the phase, so that no late report passes for a current one. */
+  readonly Step: number
+  /** When the phase began, by the leader's wall clock. */
+  readonly StepAtMs: number
+  /** How often `copying` has begun again. */
+  readonly Repeats?: number
+  /** When the copies were finished. */
+  readonly FinishedAtMs?: number
+  readonly Undo?: UndoWindow
+  /** Why `Undo` has ended. */
+  readonly UndoObstacle?: string
+  readonly Rollback?: DataRollback
+  /** Why it was skipped, why the last rollback was given up, or what keeps this one from ending. */
+  readonly Obstacle?: RestorePointObstacle
+}
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [restorePointKind]: RestorePoint
+  }
+}
+
+/** How long a restore point is kept. */
+export const restorePointKeptMs: number = 7 * 86_400_000
+
+/** The largest volume of which a restore point is made. */
+export const maxCopiedBytes: number = 10 * 1024 ** 3
+
+/** Whether the copies are still being made. */
+export const isBeingMade = ({ Phase }: RestorePoint): boolean =>
+  makingPhases.some((it) => it === Phase)
+
+/** Whether a rollback to the restore point is in progress. */
+export const isRollingBack = ({ Phase }: RestorePoint): boolean =>
+  rollbackPhases.some((it) => it === Phase)
+
+/** Whether the leader follows the owner's tasks. */
+export const isActive = (point: RestorePoint): boolean =>
+  isBeingMade(point) || isRollingBack(point) || point.Undo !== undefined
+
+/** Returns a restore point in its next phase. */
+export const inPhase = (
+  point: RestorePoint,
+  Phase: RestorePointPhase,
+  StepAtMs: number,
+): RestorePoint => ({ ...point, Phase, Step: point.Step + 1, StepAtMs })
+
+/** Looks up the restore point of a stack by its name, or that of a service by its id. */
+export const restorePointOf = (catalog: CatalogReader, owner: string): RestorePoint | undefined =>
+  getBody(catalog, restorePointKind, owner)
+
+/** Lists all restore points, each with its owner. */
+export const restorePointsOf = (catalog: CatalogReader): readonly [string, RestorePoint][] =>
+  entriesOf(catalog.list(restorePointKind))
+
+const entriesOf = memoize((objects: readonly StoredObject[]) =>
+  objects.map((it): [string, RestorePoint] => [it.id, typedBody(restorePointKind, it)]),
+)
+
+/** Builds the change that stores a restore point, or with null deletes it. Null if that changes nothing. */
+export function storeRestorePoint(
+  catalog: CatalogReader,
+  owner: string,
+  point: RestorePoint | null,
+): Change | null {
+  const stored = catalog.get(restorePointKind, owner)
+  if (point === null) return stored ? deleteChange(restorePointKind, owner, stored.version) : null
+  if (jsonEqual(stored?.body, toJson(point))) return null
+  return putChange(newObject(restorePointKind, owner, point), stored?.version)
+}
+
+/** Lists the owners whose restore points concern a service: its stack, and itself. */
+export const ownersOf = (service: ServiceView): string[] =>
+  [stackOfService(service) ?? [], service.id].flat()
+
+/** Lists the present services of an owner. */
+export const servicesOfOwner = (
+  catalog: CatalogReader,
+  owner: string,
+  { Stack }: Pick<RestorePoint, 'Stack'>,
+): ServiceView[] =>
+  Stack === undefined ? [serviceById(catalog, owner) ?? []].flat() : servicesInStack(catalog, Stack)
+
+/** Lists the homes of a restore point's volumes. */
+export const homesOf = ({ Volumes }: RestorePoint): NodeId[] => [
+  ...new Set(Volumes.map(({ Home }) => Home)),
+]
+
+/** Returns what a node has reported about the current phase, if anything. */
+export function reportOf(
+  observed: Observed,
+  { Id, Step }: RestorePoint,
+  node: NodeId,
+): RestorePointRecord | undefined {
+  const record = observed.restorePoints?.get(node)?.get(Id)
+  return record?.step === Step ? record : undefined
+}
+
+/** Indexes the volumes that a rollback holds by the owner of its restore point. */
+export const volumesByRollback: CatalogIndex = {
+  kind: 'volume',
+  keyOf: (object) => typedBody('volume', object).HeldForRollback,
+}
+
+/** Returns what a worker receives of a restore point. Specs may hold passwords. */
+export const reduceRestorePoint = (object: StoredObject): StoredObject => {
+  const { Id, Stack, Volumes, Phase, Step, Undo, Rollback } = typedBody(restorePointKind, object)
+  const body = {
+    Id,
+    Volumes,
+    Phase,
+    Step,
+    ...(Stack !== undefined && { Stack }),
+    ...(Undo && { Undo }),
+    ...(Rollback && { Rollback: { Folder: Rollback.Folder } }),
+  }
+  return { ...object, body: toJson(body) }
+}

@@ -1,0 +1,348 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { beginForDeploy, beginForService, store } from '#api/restore-points/begin.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
+import { beginRollback } from '#model/data-rollback.ts'
+import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
+import { withDeployNumber } from '#model/deploy-mark.ts'
+import type { ServiceSpec } from '#model/docker.ts'
+import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
+import { namespaceLabel } from '#model/service.ts'
+import type { TaskView } from '#model/task.ts'
+import { homesOf, restorePointOf, type RestorePoint } from '#model/volumes/restore-point.ts'
+import { isHeld, volumesOf } from '#model/volumes/volume.ts'
+import { idOf } from '#test/support/fakes/fake-cluster.ts'
+import {
+  HomeCluster,
+  statefulSpec,
+  volumeMount,
+  type StatefulOptions,
+} from '../homes/home-cluster.ts'
+
+const Labels = { [namespaceLabel]: 'shop' }
+const port = (PublishedPort: number) => ({ Ports: [{ PublishedPort, TargetPort: 80 }] })
+
+type Report = Omit<RestorePointRecord, 'step'>
+
+/** The stack `shop`: a site with uploads on `a`, and a private database on `b`. */
+class Shop extends HomeCluster {
+  #reports = new Map<NodeId, Map<string, RestorePointRecord>>()
+  #deploys = 0
+
+  constructor(db: StatefulOptions = {}) {
+    super()
+    this.deploy('web', {
+      on: 'a',
+      mounts: [volumeMount('uploads')],
+      Labels,
+      EndpointSpec: port(80),
+    })
+    this.deploy('db', { on: 'b', mounts: [volumeMount('rows')], Labels, ...db })
+    this.wait(10_000)
+    this.failingImages.add('bad')
+  }
+
+  override get view(): ClusterView {
+    const { catalog, observed } = super.view
+    return #reports in this
+      ? { catalog, observed: { ...observed, restorePoints: this.#reports } }
+      : super.view
+  }
+
+  get point(): RestorePoint {
+    return restorePointOf(this.catalog, 'shop') ?? assert.fail('there is no restore point')
+  }
+
+  /** The image and the state of each task that has been allowed to start, and has not ended. */
+  get started(): string[] {
+    const started = this.tasks.filter((it) => it.desired === 'running' && !it.hasEnded)
+    return started.map(({ serviceName, spec }) => `${serviceName} ${spec.image}`).sort()
+  }
+
+  get site(): TaskView {
+    return this.tasksOf('web').at(-1) ?? assert.fail('the site has no task')
+  }
+
+  /** Does what `stack deploy` does, for new images by the names of their services. */
+  release(images: Readonly<Record<string, string>>): void {
+    const Deploy = ++this.#deploys
+    const Replaced = Object.keys(images)
+    this.apply(
+      beginForDeploy(this, 'shop', { Deploy, ChangesImage: true, Replaced, Undo: Replaced }),
+    )
+    for (const [name, image] of Object.entries(images)) {
+      this.patchSpec(name, withDeployNumber(this.specWith(name, image), Deploy))
+    }
+    this.converge()
+  }
+
+  specWith(name: string, Image: string): ServiceSpec {
+    const { Spec } = this.service(name).body
+    const ContainerSpec = { ...Spec.TaskTemplate.ContainerSpec, Image }
+    return { ...Spec, TaskTemplate: { ...Spec.TaskTemplate, ContainerSpec } }
+  }
+
+  /** Lets the nodes report on the current phase, without a pass. */
+  reportPhase(
+    phase: RestorePoint['Phase'],
+    byNode: Readonly<Record<string, Report | null>> = {},
+  ): void {
+    const { Id, Step: step, Phase, Undo } = this.point
+    assert.equal(Phase, phase)
+    for (const node of [...homesOf(this.point), ...(Undo?.Nodes ?? [])]) {
+      const report = byNode[this.nameOf(node)]
+      if (report !== null) this.#reports.set(node, new Map([[Id, { step, ...report }]]))
+    }
+  }
+
+  finish(phase: RestorePoint['Phase'], byNode: Readonly<Record<string, Report | null>> = {}): void {
+    this.reportPhase(phase, byNode)
+    this.converge()
+  }
+
+  /** Releases, and runs up to the pass that starts the new tasks. */
+  startRelease(images: Readonly<Record<string, string>>): void {
+    this.release(images)
+    this.finish('copying')
+    this.reportPhase('finishing')
+    this.pass()
+  }
+
+  rollBack(): void {
+    this.apply(store(this.catalog, 'shop', beginRollback(this.point, this.nowMs)))
+    this.converge()
+  }
+}
+
+test('the old site serves during the first copy, and no new task starts before every home has finished', () => {
+  const shop = new Shop()
+  shop.release({ web: 'v2' })
+  shop.finish('copying', { b: null })
+  assert.deepEqual(shop.started, ['db db', 'web db'])
+
+  shop.finish('copying')
+  shop.finish('finishing', { b: null })
+  assert.deepEqual(shop.started, ['db db'])
+
+  shop.finish('finishing')
+  assert.deepEqual([shop.point.Phase, shop.started], ['ready', ['db db', 'web v2']])
+})
+
+test('a new task gets clients only in the write that closes the undo window', () => {
+  const shop = new Shop()
+  shop.startRelease({ web: 'v2' })
+  shop.report(shop.site, 'starting')
+  shop.pass()
+  assert.ok(shop.site.body.IsWithheld && shop.point.Undo)
+
+  shop.report(shop.site, 'running')
+  const [first] = shop.pass().changes
+  assert.equal(first?.kind === 'update' && first.object.kind, 'restore-point')
+  assert.deepEqual([shop.site.body.IsWithheld, shop.point.Undo], [undefined, undefined])
+
+  shop.report(shop.site, 'failed')
+  shop.converge()
+  assert.deepEqual([shop.point.Phase, shop.service('web').updateStatus?.State], ['ready', 'paused'])
+})
+
+test('a release that fails before it is ready returns with its data, and nothing runs in between', () => {
+  const shop = new Shop()
+  shop.startRelease({ web: 'bad' })
+  shop.converge()
+  assert.deepEqual([shop.started, volumesOf(shop.catalog).map(isHeld)], [[], [true, true]])
+
+  shop.finish('preparing')
+  shop.finish('installing', { b: { error: 'no room' } })
+  shop.wait(3_600_000)
+  assert.match(
+    checkDataRollbacks(shop.catalog)[0]?.what ?? '',
+    /stack shop stays stopped.*"no room"/,
+  )
+  assert.deepEqual(shop.started, [])
+
+  shop.reportPhase('installing')
+  for (let pass = 0; pass < 3; pass++) shop.pass()
+  assert.deepEqual(shop.started, ['db db'])
+
+  shop.wait(6000)
+  const { updateStatus, body } = shop.service('web')
+  assert.deepEqual(shop.started, ['db db', 'web db'])
+  assert.deepEqual(
+    [shop.point.Phase, updateStatus?.State, body.PreviousSpec],
+    ['restored', 'rollback_completed', undefined],
+  )
+  assert.match(updateStatus?.Message ?? '', /due to failure/)
+})
+
+const job = { Mode: { ReplicatedJob: {} }, Labels }
+
+/** What may happen between the copy and the failure, with the reason for which it rules out an undo. */
+const obstacles: Record<string, [reason: RegExp, act: (shop: Shop) => unknown]> = {
+  'a job runs': [/job cron has run/, (it) => it.addService('cron', job)],
+  'a worker starts': [/new version of worker/, (it) => it.addService('worker', { Labels })],
+  'the database gets a port': [
+    /db has served clients/,
+    (it) => it.patchSpec('db', { EndpointSpec: port(5432) }),
+  ],
+  'another stack mounts the data': [
+    /outside the stack mounts rows/,
+    (it) =>
+      it.addService('other', statefulSpec({ mounts: [volumeMount('rows', { ReadOnly: true })] })),
+  ],
+  'a command runs in a task': [
+    /a command/,
+    (it) => it.reportPhase('ready', { b: { isVisited: true } }),
+  ],
+}
+
+for (const [event, [reason, act]] of Object.entries(obstacles)) {
+  test(`a failed release pauses if ${event}`, () => {
+    const shop = new Shop()
+    shop.startRelease({ web: 'bad' })
+    act(shop)
+    for (let pass = 0; pass < 3; pass++) shop.pass()
+    shop.converge()
+    assert.deepEqual(
+      [shop.point.Phase, shop.service('web').updateStatus?.State],
+      ['ready', 'paused'],
+    )
+    assert.match(shop.point.UndoObstacle ?? '', reason)
+  })
+}
+
+for (const [name, db] of Object.entries<StatefulOptions>({
+  'a port of its own': { EndpointSpec: port(5432) },
+  "the host's network": {
+    TaskTemplate: {
+      ContainerSpec: { Image: 'db', Mounts: [volumeMount('rows')] },
+      Networks: [{ Target: 'host' }],
+    },
+  },
+  'no backups': { Labels: { ...Labels, 'mesh.backup': 'none' } },
+})) {
+  test(`a failed release pauses if the database has ${name}`, () => {
+    const shop = new Shop(db)
+    shop.startRelease({ web: 'bad' })
+    shop.converge()
+    assert.deepEqual(
+      [shop.point.Phase, shop.service('web').updateStatus?.State],
+      ['ready', 'paused'],
+    )
+  })
+}
+
+for (const [event, report] of Object.entries<Report | null>({
+  'has seen a visit': { isVisited: true },
+  'has lost its copy': { error: 'gone' },
+  'does not answer': null,
+})) {
+  test(`an undo changes nothing if a node ${event}`, () => {
+    const shop = new Shop()
+    shop.startRelease({ web: 'bad' })
+    shop.converge()
+    shop.finish('preparing', { b: report })
+    shop.wait(report === null ? 600_000 : 0)
+    assert.deepEqual([shop.point.Phase, shop.service('web').template.image], ['ready', 'bad'])
+    assert.deepEqual([shop.service('web').updateStatus?.State, shop.started], ['paused', ['db db']])
+  })
+}
+
+test('a second failed deploy keeps the restore point, and a rollback returns to the specs of its time', () => {
+  const shop = new Shop()
+  shop.startRelease({ web: 'bad', db: 'v2' })
+  shop.wait(10_000)
+  const { Id } = shop.point
+  shop.release({ web: 'bad2', db: 'v3' })
+  shop.wait(10_000)
+  assert.equal(shop.point.Id, Id)
+
+  shop.addService('worker', { Labels })
+  shop.converge()
+  shop.rollBack()
+  shop.finish('preparing')
+  shop.finish('installing')
+  assert.deepEqual(shop.started, ['db db', 'web db'])
+})
+
+test('a copy that fails, or is not made in time, does not count and holds no task', () => {
+  const failed = new Shop()
+  failed.release({ web: 'v2' })
+  failed.finish('copying')
+  failed.finish('finishing', { b: { error: 'too slow' } })
+
+  const silent = new Shop()
+  silent.release({ web: 'v2' })
+  silent.wait(5 * 60_000)
+
+  for (const { point, started } of [failed, silent]) {
+    assert.deepEqual([point.Phase, started], ['skipped', ['db db', 'web v2']])
+  }
+})
+
+test('after a reboot of a home the copies begin again, and the new version waits for them', () => {
+  for (const report of [{ error: 'lost', isInterrupted: true } as const, null]) {
+    const shop = new Shop()
+    shop.release({ web: 'bad' })
+    shop.finish('copying')
+    shop.finish('finishing', { b: report })
+    shop.wait(20_000)
+    assert.deepEqual(shop.started, ['db db'])
+
+    for (const phase of ['copying', 'finishing', 'preparing', 'installing'] as const)
+      shop.finish(phase)
+    assert.deepEqual(shop.started, ['db db', 'web db'])
+  }
+})
+
+test('a volume that its home cannot copy is left out, which rules out an undo', () => {
+  const shop = new Shop()
+  shop.release({ web: 'v2' })
+  const { ID } = shop.point.Volumes.find(({ Home }) => Home === idOf('b')) ?? assert.fail()
+  shop.finish('copying', { b: { refused: { [ID]: 'no room' } } })
+  const { Volumes, Omitted, Undo } = shop.point
+  assert.deepEqual(
+    [Volumes.map(({ Name }) => Name), Omitted.map(({ Name }) => Name), Undo],
+    [['uploads'], ['rows'], undefined],
+  )
+})
+
+test('a restore point goes after seven days, under disk pressure, and if no deploy follows its start', () => {
+  for (const end of [
+    (it: Shop) => it.advance(7 * 86_400_000),
+    (it: Shop) => it.setDiskPressure('b', 'critical'),
+  ]) {
+    const shop = new Shop()
+    shop.startRelease({ web: 'v2' })
+    shop.wait(10_000)
+    assert.equal(shop.point.Phase, 'ready')
+    end(shop)
+    shop.converge()
+    assert.equal(restorePointOf(shop.catalog, 'shop'), undefined)
+  }
+
+  const shop = new Shop()
+  shop.release({})
+  shop.finish('copying')
+  shop.wait(15 * 60_000)
+  assert.equal(restorePointOf(shop.catalog, 'shop'), undefined)
+})
+
+test("a new image of one service begins a restore point of that service's data, unless a node is too old", () => {
+  const shop = new Shop()
+  const db = shop.service('db')
+  const next = { ...db, template: { ...db.template, image: 'v2' } }
+  assert.deepEqual(beginForService(shop, db), [])
+  const changes = beginForService(shop, next)
+
+  shop.patchNode('c', (node) => ({
+    ...node,
+    Description: { ...node.Description, MeshVersion: '1.2.0' },
+  }))
+  assert.deepEqual(beginForService(shop, next), [])
+
+  shop.apply(changes)
+  assert.deepEqual(
+    restorePointOf(shop.catalog, db.id)?.Volumes.map(({ Name }) => Name),
+    ['rows'],
+  )
+})
