@@ -36,7 +36,7 @@ export const brokenReleases: Scenario = {
     await waitForStatus(fixture, 'released_web', /^starting .* got status 500/)
     const stuck = await site.release(failing, '--timeout=1s')
     assert.deepEqual([stuck.code, stuck.answers], [6, ['v1']], stuck.output)
-    assert.match(stuck.err, /got status 500.*health check.*stop-first/s)
+    assert.match(stuck.err, /got status 500.*health check/s)
 
     const crashed = await site.release(fileOf('echo no such module; exit 3'))
     assert.deepEqual([crashed.code, crashed.answers], [7, ['v1']], crashed.output)

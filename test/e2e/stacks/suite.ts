@@ -14,6 +14,7 @@ import { stackScenarios } from './stack-scenarios.ts'
 import { jobNodeScenarios, jobScenarios } from './job-scenarios.ts'
 import { secretNodeScenarios, secretScenarios } from './secret-scenarios.ts'
 import { socketFailureScenarios, socketScenarios } from './socket-scenarios.ts'
+import { releaseIsUndone } from './undo-scenario.ts'
 
 /** The scenarios for stacks, secrets and jobs. */
 export const stackSuite: ScenarioSuite = {
@@ -23,6 +24,7 @@ export const stackSuite: ScenarioSuite = {
       brokenReleases,
       scriptsOfBothVersions,
       restartsWait,
+      releaseIsUndone,
       movedProject,
     ],
   },

@@ -7,6 +7,7 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { buildShop, importBaseImages, migration } from './django-images.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 interface BrokenRelease {
   /** What it appends to the sources. Without that, its image is not built. */
@@ -29,7 +30,7 @@ const broken = {
   },
   'status-500': {
     additions: { 'shop/urls.py': "table = 'missing'" },
-    cause: /got status 500.*health check.*stop-first/s,
+    cause: /got status 500.*health check/s,
     isStuck: true,
   },
   'missing-image': { cause: /why: .*missing-image/ },
@@ -39,6 +40,8 @@ const broken = {
   },
 } satisfies Record<string, BrokenRelease>
 type BrokenTag = keyof typeof broken
+
+const eraseColumn = 'alter table products drop column name'
 
 /** Ends gunicorn with an error, three seconds after its worker has loaded the application. */
 const crash = `
@@ -94,6 +97,9 @@ secrets:
     await writeFile(join(fixture.dir, 'password'), 'secret')
     await importBaseImages(fixture)
     for (const tag of ['v1', 'v2']) await buildShop(fixture, tag)
+    await buildShop(fixture, 'erase', {
+      'shop/migrations/0002_erase.py': migration(eraseColumn, '0001_products'),
+    })
     await buildShop(fixture, 'crash', { 'shop/wsgi.py': crash })
     for (const [tag, { additions }] of Object.entries<BrokenRelease>(broken)) {
       if (additions) await buildShop(fixture, tag, additions)
@@ -120,6 +126,22 @@ secrets:
     assert.equal(await releaseBroken('status-500', 'timeout'), 6)
     assert.equal(await releaseBroken('failing-migration', 'timeout'), 1)
     assert.equal(await releaseBroken('missing-image', 'timeout'), 7)
+  })
+
+  test('one command returns the code and the column that a migration has erased', async () => {
+    const [n1] = fixture.machines
+    const columns = () =>
+      ok(n1, 'exec', 'released_db', 'psql', '-U', 'postgres', '-c', 'select * from products')
+    assert.equal((await site.release(fileOf('v2'))).code, 0)
+    const before = await columns()
+    await site.release(fileOf('erase'), '--timeout=60s')
+    assert.notEqual(await columns(), before)
+
+    assert.match(
+      await ok(n1, 'stack', 'rollback', '--data', '--yes', 'released'),
+      /every write since then/,
+    )
+    assert.deepEqual([await site.get('/'), await columns()], ['v2', before])
   })
 
   test('a crash after three seconds is rolled back without a person', async (t) => {

@@ -20,11 +20,20 @@ const service = 'git_web'
 const issuesPath = '/api/v1/repos/ada/notes/issues'
 const pauseMs = 250
 
-const fileOf = (version: number): string => `
+/** What a broken release does to its data before it starts. */
+const migrations = {
+  crashes: 'echo garbage >/var/lib/gitea/data/gitea.db',
+  'answers 500':
+    'mkdir -p /var/lib/gitea/custom/templates; echo {{index 1 2}} >/var/lib/gitea/custom/templates/home.tmpl',
+}
+
+const fileOf = (version: number, migration = 'true'): string => `
 services:
   web:
     image: ${image}
+    command: [sh, -c, '${migration}; exec /entrypoint.sh']
     environment:
+      GITEA__database__DB_RETRIES: 1
       VERSION: ${version}
       GITEA__database__DB_TYPE: sqlite3
       GITEA__security__INSTALL_LOCK: 'true'
@@ -115,11 +124,11 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
     return visits.filter(({ status }) => status !== 200 && status !== 201)
   }
 
-  async function deploy(version: number): Promise<string> {
+  async function deploy(version: number, migration?: string): Promise<string> {
     const args = ['stack', 'deploy', '--resolve-image=never', '-c', '-', 'git']
-    const options = { input: fileOf(version), speedup: 1 }
+    const options = { input: fileOf(version, migration), speedup: 1 }
     const { code, out, err } = await meshctl(fixture.machines[0].daemon.socketPath, args, options)
-    assert.equal(code, 0, out + err)
+    assert.equal(code, migration === undefined ? 0 : 7, out + err)
     return out
   }
 
@@ -145,6 +154,12 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
     assert.deepEqual(await failuresDuring(t, async () => (output = await deploy(2))), [])
     assert.match(output, /git_web: \d+ requests waited for a task/)
   })
+
+  for (const [outcome, migration] of Object.entries(migrations)) {
+    test(`a release that damages the data and ${outcome} is undone without a failed request`, async (t) => {
+      assert.deepEqual(await failuresDuring(t, () => deploy(3, migration)), [])
+    })
+  }
 
   test('a restart of the engine fails no request', async (t) => {
     const { engine } = (await waitForSingleTask(fixture, service)).machine

@@ -26,7 +26,9 @@ export async function assertRefused(
   // The body and the duration tell a broken release's error from that of an overloaded old version.
   const firstFailures = `${failures.length} failed: ${JSON.stringify(failures.slice(0, 3))}`
   assert.deepEqual([code, answers], [7, [working]], `${output}\n${firstFailures}`)
-  assert.match(err, /refused for 60 s .*mesh\.update\.deadline/)
+  // With Traefik's labels the old task has stopped, so its visitors wait.
+  const limit = file.includes('traefik.enable') ? 20 : 60
+  assert.match(err, new RegExp(`refused for ${limit} s .*mesh\\.update\\.deadline`))
   assert.match(err, new RegExp(`got status ${status}, but 200 from the old version`))
 
   const seconds = ((visits.at(-1)?.atMs ?? 0) - (visits[0]?.atMs ?? 0)) / 1000

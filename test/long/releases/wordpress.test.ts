@@ -7,6 +7,7 @@ import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import { assertRefused, siteLabels } from './site-labels.ts'
+import { ok } from '#test/support/meshctl.ts'
 
 const modules = '/usr/lib/apache2/modules'
 const apacheModules = ['mpm_prefork', 'authz_core', 'dir']
@@ -49,6 +50,15 @@ const plugin = `<?php
 add_action('template_redirect', fn () => getenv('IS_BROKEN') ? missing_function() : exit(getenv('VERSION')), 20);
 `
 
+/** Stores a row for each page view. */
+const counter = `<?php
+add_action('template_redirect', fn () => $GLOBALS['wpdb']->query("insert into wp_links set link_notes = ''"));
+`
+
+const migration = `<?php (new mysqli('db', 'root', '', 'wordpress'))->query('delete from wp_links');`
+
+const viewCount = `echo (new mysqli('db', 'root', '', 'wordpress'))->query('select count(*) from wp_links')->fetch_row()[0];`
+
 const installer = `<?php
 $_SERVER['HTTP_HOST'] = '${releasedHost}';
 define('WP_INSTALLING', true);
@@ -88,13 +98,19 @@ async function importImages(fixture: EngineFixture): Promise<void> {
       '/etc/php.ini': phpConfig,
       '/etc/wordpress/config-default.php': wordpressConfig,
       '/content/mu-plugins/version.php': plugin,
+      '/content/mu-plugins/counter.php': counter,
       '/install.php': installer,
+      '/erase.php': migration,
     },
     changes: ['CMD ["apache2", "-f", "/etc/apache.conf", "-DFOREGROUND"]'],
   })
 }
 
-function fileOf(labels: object, environment: object, { hasDatabase = true } = {}): string {
+function fileOf(
+  labels: object,
+  environment: object,
+  { hasDatabase = true, web = {} } = {},
+): string {
   const services = {
     db: {
       image: 'mariadb',
@@ -108,9 +124,9 @@ function fileOf(labels: object, environment: object, { hasDatabase = true } = {}
       depends_on: { db: { condition: 'service_healthy' } },
       deploy: { mode: 'replicated-job' },
     },
-    web: { image: 'wordpress', environment, deploy: { labels } },
+    web: { image: 'wordpress', environment, deploy: { labels }, ...web },
   }
-  return JSON.stringify({ services, volumes: { data: {} } })
+  return JSON.stringify({ services, volumes: { data: {}, uploads: {} } })
 }
 
 describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
@@ -144,4 +160,30 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
       assert.equal(started.visits.at(-1)?.answer, 'v4', started.output)
     })
   }
+
+  test('with uploads, a release that erases rows and then fails is undone without a lost row', async (t) => {
+    const start = 'exec apache2 -f /etc/apache.conf -DFOREGROUND'
+    const release = (script: string, environment: object = { VERSION: 'v1' }): string => {
+      const web = { volumes: ['uploads:/content/uploads'], command: ['sh', '-c', script] }
+      return fileOf(siteLabels['mesh.route'] ?? {}, environment, { web })
+    }
+    await using site = await ReleasedSite.start(fixture, release(start), 'v1')
+    const php = ['php', '-c', '/etc/php.ini']
+    const countViews = async () =>
+      Number(await ok(fixture.machines[0], 'exec', 'released_web', ...php, '-r', viewCount))
+
+    const erase = `${php.join(' ')} /erase.php`
+    for (const file of [
+      release(`${erase}; exit 1`),
+      release(`${erase}; ${start}`, { IS_BROKEN: '1' }),
+    ]) {
+      const before = await countViews()
+      const { code, output, answers, visits } = await site.release(file)
+      assert.deepEqual([code, answers], [7, ['v1']], output)
+      // The leader has asked the old task for the page too.
+      assert.equal(await countViews(), before + visits.length + 1)
+      const longestMs = Math.max(...visits.map(({ durationMs }) => durationMs))
+      t.diagnostic(`${visits.length} requests; the longest took ${Math.round(longestMs)} ms`)
+    }
+  })
 })
