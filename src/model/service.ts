@@ -15,7 +15,7 @@ import { stoppedLabel } from './labels/service-labels.ts'
 import { addressClaims } from './network.ts'
 import { modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
-import { effectiveSpecOf, losesDefault } from './volumes/anonymous.ts'
+import { effectiveSpecOf, losesDefault } from './anonymous-volumes.ts'
 
 /** The label that names the stack of a service, container, network, volume, secret or config. */
 export const namespaceLabel = 'com.docker.stack.namespace'

@@ -21,7 +21,7 @@ import { withoutPrivileges, type ContainerOptions } from './labels/container-opt
 import { parseMeshLabels } from './labels/mesh-labels.ts'
 import { defaultUpdateDeadlineMs } from './labels/service-labels.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
-import { effectiveTaskSpecOf } from './volumes/anonymous.ts'
+import { effectiveTaskSpecOf } from './anonymous-volumes.ts'
 
 /** A task of the catalog, with defaults filled in. */
 export interface TaskView extends ObjectVersion {

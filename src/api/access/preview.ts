@@ -33,7 +33,7 @@ import { sendJson } from '../server/request-context.ts'
 import { draftRollback, viewOfDraft } from '../services/service-draft.ts'
 import { serviceSpecSchema } from '../services/service-schema.ts'
 import { engineSchema, withEngineListing } from './engine-listing.ts'
-import { findDataRisks } from '#model/volumes/data-risks.ts'
+import { findDataRisks } from '#model/access/data-risks.ts'
 
 const proposalSchema = z.strictObject({
   Services: z.array(serviceSpecSchema).default([]),

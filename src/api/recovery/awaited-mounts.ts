@@ -12,7 +12,7 @@ import { servicesOf, type ServiceView } from '#model/service.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import { bodiesOf, savedNodesOf, savedServicesOf } from './recovery-plan.ts'
-import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 /** Sets `AwaitedBy` in the repository of each mount that has backups and was still in use. */
 export function withAwaitedMounts(snapshot: ClusterSnapshot): ClusterSnapshot {

@@ -24,7 +24,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
 import { snapshotId } from './choose-backup.ts'
-import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 /** What one volume receives. `owner` is the volume whose copy that is. */
 export type RestoreSource = { readonly owner: VolumeView } & (

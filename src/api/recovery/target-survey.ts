@@ -41,7 +41,7 @@ import {
   savedServicesOf,
   type ReachedTarget,
 } from './recovery-plan.ts'
-import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 /** What the recovery has read, and what it may take. */
 interface SurveyInput {

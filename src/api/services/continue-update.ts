@@ -36,7 +36,7 @@ import {
   isUnproven,
   withSamePreviousSpec,
 } from './rollback-target.ts'
-import { namedAnonymousMountsOf } from '#model/volumes/anonymous.ts'
+import { namedAnonymousMountsOf } from '#model/anonymous-volumes.ts'
 
 /**
  * Returns the service to store after a write, with the status and rollback target of any update

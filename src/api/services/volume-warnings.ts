@@ -12,7 +12,7 @@ import { namedMountsOf, holdsVolume } from '#model/volumes/users.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
-import { losesDefault } from '#model/volumes/anonymous.ts'
+import { losesDefault } from '#model/anonymous-volumes.ts'
 
 /**
  * Returns warnings about a service's volumes, such as concurrent writers or a home that a

@@ -23,7 +23,7 @@ import { scratchTransferPass } from '../orchestrator/dry-run/dry-run.ts'
 import { pickDestination } from '../transfers/destination.ts'
 import { distinct, gapOf, type DoctorCheck } from './check.ts'
 import { undecided, type Condition, type HealthFacts, type Verdict } from './condition.ts'
-import { findDataRisks } from '#model/volumes/data-risks.ts'
+import { findDataRisks } from '#model/access/data-risks.ts'
 
 const keptVolumes = (view: ClusterView): VolumeReport[] =>
   reportVolumes(view, findVolumeProblem).filter(({ Kind }) => Kind === 'kept')

@@ -10,7 +10,7 @@ import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, type HomeReader } from './home-store.ts'
-import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 /** The state that the rules read and edit. The orchestrator's `ChangeSet` implements it. */
 export interface HomeStore extends HomeReader {

@@ -15,7 +15,7 @@ import {
   mayKeepAnonymous,
   mountAt,
   namedAnonymousMountsOf,
-} from '#model/volumes/anonymous.ts'
+} from '#model/anonymous-volumes.ts'
 import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { homeSlotOf, keepsVolumes } from '../homes/kept-mounts.ts'
 import type { ChangeSet } from './change-set.ts'

@@ -14,7 +14,7 @@ import {
 import type { ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
-import { effectiveSpecOf } from '../volumes/anonymous.ts'
+import { effectiveSpecOf } from '../anonymous-volumes.ts'
 
 /** A label that cannot work on its service, with the reason and a hint. */
 export interface LabelConflict extends Required<Cause> {

@@ -12,7 +12,7 @@ import { classifyMounts } from './mounts.ts'
 import { groupOf } from './transfer-groups.ts'
 import { maxExpandedSlots, servicesOfVolume } from './users.ts'
 import { volumesNamed, type VolumeView } from './volume.ts'
-import { effectiveSpecOf } from './anonymous.ts'
+import { effectiveSpecOf } from '../anonymous-volumes.ts'
 
 /** A replica with volumes of its own. */
 export interface ServiceMember {

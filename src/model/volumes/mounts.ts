@@ -10,7 +10,7 @@ import { visibleSlot } from '../jobs/job.ts'
 import type { ServiceView } from '../service.ts'
 import { isGlobal, modeView } from '../service-mode.ts'
 import type { TaskView } from '../task.ts'
-import { effectiveTaskSpecOf } from './anonymous.ts'
+import { effectiveTaskSpecOf } from '../anonymous-volumes.ts'
 
 /**
  * What happens to the data of a mount when its task changes its node.

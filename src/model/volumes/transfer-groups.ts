@@ -26,7 +26,7 @@ import {
   type Volume,
   type VolumeView,
 } from './volume.ts'
-import { effectiveSpecOf } from './anonymous.ts'
+import { effectiveSpecOf } from '../anonymous-volumes.ts'
 
 /** A transfer with all of its volumes, oldest first. */
 export interface RunningTransfer {

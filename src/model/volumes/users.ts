@@ -6,7 +6,7 @@ import { serviceByName, servicesOf, servingOf, type ServiceView } from '../servi
 import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, type ClassifiedMount } from './mounts.ts'
 import type { Volume, VolumeView } from './volume.ts'
-import { effectiveSpecOf } from './anonymous.ts'
+import { effectiveSpecOf } from '../anonymous-volumes.ts'
 
 /** One mount of a named volume or of a kept folder. */
 export interface VolumeUse {

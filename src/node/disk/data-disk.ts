@@ -1,7 +1,6 @@
 import { open, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
 import { DiskReserve } from '#mesh/storage/disk-reserve.ts'
-import type { DiskUsage } from '#model/disk/pressure.ts'
 import type { MonitoredDisk } from './disk-monitor.ts'
 
 /** The file system of the data directory `path`. */
@@ -20,16 +19,5 @@ export function dataDisk(path: string): MonitoredDisk {
       await file.datasync()
     },
     fillReserve: () => reserve.fill(),
-  }
-}
-
-/** Measures the file system of a directory. Returns null if this process cannot see it. */
-export async function measureDisk(path: string): Promise<DiskUsage | null> {
-  const found = await statfs(path).catch(() => null)
-  if (found === null) return null
-  const { blocks, bfree, bavail, bsize, files, ffree } = found
-  return {
-    space: { used: (blocks - bfree) * bsize, free: bavail * bsize },
-    inodes: { used: files - ffree, free: ffree },
   }
 }

@@ -1,5 +1,5 @@
 import type { ContainerEngine } from '../containers/container-engine.ts'
-import { measureDisk } from './data-disk.ts'
+import { measureDisk } from '../volumes/measure-disk.ts'
 import { DiskKeeper, type DiskKeeperDeps } from './disk-keeper.ts'
 import { EngineCleaner, type EngineCleanerDeps } from './engine-cleaner.ts'
 import type { EngineStorage } from './engine-storage.ts'

@@ -29,7 +29,7 @@ import {
   type MarkerFile,
 } from './volume-files.ts'
 import { hasData, identifyData, isOtherFolder, readFolder } from './volume-folder.ts'
-import { optionsKeyOf } from '#model/volumes/data-risks.ts'
+import { optionsKeyOf } from '#model/volumes/options.ts'
 
 /** What a `VolumeKeeper` needs of its node. Methods throw the errors of the engine and the disk. */
 export interface LocalVolumes extends Pick<EngineVolumes, 'list' | 'watch' | 'takeOver'> {

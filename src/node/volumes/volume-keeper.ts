@@ -29,7 +29,7 @@ import { formatNodeError } from '#model/node-errors.ts'
 import type { DataCheck, TaskVolumes } from '../agent/task-data.ts'
 import { markForDating } from './copy-times.ts'
 import type { LocalVolumes } from './local-volumes.ts'
-import { mayBeNameForPath } from '#model/volumes/anonymous.ts'
+import { mayBeNameForPath } from '#model/anonymous-volumes.ts'
 
 /** What a `VolumeKeeper` reads, and where it publishes. */
 export interface VolumeKeeperDeps extends DriverDeps {

@@ -6,7 +6,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { diskUsage } from '../copy/programs.ts'
-import { measureDisk } from '../disk/data-disk.ts'
+import { measureDisk } from './measure-disk.ts'
 import { CopyTimes } from './copy-times.ts'
 import { volumePaths } from './volume-files.ts'
 

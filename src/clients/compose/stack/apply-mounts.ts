@@ -1,7 +1,7 @@
 // Rewrites a project's `./` mounts to what they have become, and words that for the plan.
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { shippedPathLabel } from '#model/secrets/data-object.ts'
-import { projectPathLabel } from '#model/volumes/anonymous.ts'
+import { projectPathLabel } from '#model/anonymous-volumes.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { located, positionOf } from '../schema/shape.ts'

@@ -5,7 +5,7 @@ import {
   anonymousPathsOf,
   mayKeepAnonymous,
   namedAnonymousMountsOf,
-} from '#model/volumes/anonymous.ts'
+} from '#model/anonymous-volumes.ts'
 import type { Stack, StackService } from './stack.ts'
 
 /**

@@ -3,7 +3,7 @@
 import type { ServiceSpec } from '#model/docker.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
-import { mountAt, nameForPath } from '#model/volumes/anonymous.ts'
+import { mountAt, nameForPath } from '#model/anonymous-volumes.ts'
 import type { ComposeProject } from '../project.ts'
 import { positionOf } from '../schema/shape.ts'
 import type { ComposeMount } from '../schema/short-forms.ts'

@@ -17,7 +17,7 @@ import { isInRollback } from './convergence.ts'
 import { FailureLog } from './failure-log.ts'
 import { siteDownError } from './site-down.ts'
 import type { WaitOptions } from './wait.ts'
-import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 /** Remembers what the polls of one service have shown. The first poll has the awaited version. */
 export class ReleaseWatch {

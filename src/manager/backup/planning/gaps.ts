@@ -19,7 +19,7 @@ import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
-import { effectiveSpecOf } from '#model/volumes/anonymous.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
 

@@ -26,7 +26,7 @@ import {
   type VolumeView,
 } from '../../volumes/volume.ts'
 import { pathInName, repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
-import { effectiveSpecOf } from '../../volumes/anonymous.ts'
+import { effectiveSpecOf } from '../../anonymous-volumes.ts'
 
 /** One path or volume on one node. */
 export interface IncludedMount {

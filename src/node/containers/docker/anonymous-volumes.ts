@@ -10,7 +10,7 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
-import { anonymousPathLabel, nameForPath } from '#model/volumes/anonymous.ts'
+import { anonymousPathLabel, nameForPath } from '#model/anonymous-volumes.ts'
 import { emptyFolder, syncFileSystem } from '../../copy/programs.ts'
 import { setAside } from '../../volumes/set-aside.ts'
 import {

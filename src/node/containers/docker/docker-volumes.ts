@@ -16,7 +16,7 @@ import { findHiddenFolder } from '../task-mounts.ts'
 import type { DockerCalls } from './calls.ts'
 import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
-import { mayBeNameForPath } from '#model/volumes/anonymous.ts'
+import { mayBeNameForPath } from '#model/anonymous-volumes.ts'
 import { AnonymousVolumes, isTakenOver, withTakenOverNames } from './anonymous-volumes.ts'
 
 function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] {

@@ -59,7 +59,9 @@ export class FolderReader {
       pipeline(archive, entries, () => {})
 
       // The sum of the entries' hashes does not depend on their order.
-      let [sum, files, bytes] = [0n, 0, 0]
+      let sum = 0n
+      let files = 0
+      let bytes = 0
       for await (const entry of entries) {
         const { name, type, size, linkname } = entry.header
         const path = posix.join(source.path, name)

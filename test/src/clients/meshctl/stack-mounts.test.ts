@@ -11,7 +11,7 @@ import { test, type TestContext } from 'node:test'
 import { projectNodeOf } from '#model/deploy-notes.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { serviceByName } from '#model/service.ts'
-import { nameForPath } from '#model/volumes/anonymous.ts'
+import { nameForPath } from '#model/anonymous-volumes.ts'
 import { writeShipped } from '#node/agent/shipped-folder.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -142,7 +142,8 @@ test('all services get the same data at a path, also within another path', async
     b: ['./certs:/certs:ro', './site:/www:ro'],
   }
   await succeeded(deploy('ci', mounts))
-  const [certs, uploads] = [named('./certs'), named('./site/uploads')]
+  const certs = named('./certs')
+  const uploads = named('./site/uploads')
   assert.deepEqual(mountsOf('b'), [`${certs}:/certs:ro`, `${uploads}:/www/uploads:ro`, 'copy:/www'])
   assert.deepEqual(
     shipped('./site').map(({ path }) => path.join('/')),

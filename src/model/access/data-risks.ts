@@ -1,40 +1,21 @@
 // The risks of the kind `data`: changes that would part a service from its data.
-import { hash32 } from '#mesh/base/hash.ts'
-import type { ChangeRisk } from '../access/risk.ts'
-import type { Driver, Mount } from '../container-spec.ts'
+import type { ChangeRisk } from './risk.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
-import { effectiveSpecOf, mountAt } from './anonymous.ts'
-import { classifyMounts, writesData } from './mounts.ts'
-import { isOnSharedStorage, volumesNamed } from './volume.ts'
+import { effectiveSpecOf, mountAt } from '../anonymous-volumes.ts'
+import { classifyMounts, writesData } from '../volumes/mounts.ts'
+import { isOnSharedStorage, volumesNamed } from '../volumes/volume.ts'
 import { findUnsatisfied } from '../cluster/constraint.ts'
 import { cleanPath } from '../formats/posix-path.ts'
-import { withKeptFolders } from './kept-folders.ts'
-
-/**
- * Returns a number that stands for a volume's driver and options, which may hold a password. Other
- * drivers than `local` need not return the options that they were given, so only their name counts.
- */
-export function optionsKeyOf({ Name, Options = {} }: Driver): number {
-  const driver = (Name || 'local').replace(/:latest$/, '')
-  const options = Object.entries(driver === 'local' ? Options : {}).map((it) => it.join('='))
-  return hash32(JSON.stringify([driver, ...options.sort()])) >>> 0
-}
-
-/** The key of a volume of the driver `local` without options. */
-const plainOptionsKey = optionsKeyOf({})
-
-/** Returns the driver and the options that a mount asks for, unless those are the defaults. */
-export function wantedDriverOf({ VolumeOptions }: Mount): Driver | undefined {
-  const wanted = VolumeOptions?.DriverConfig
-  return wanted && optionsKeyOf(wanted) !== plainOptionsKey ? wanted : undefined
-}
-
-/** What to do about a volume that exists with other options. */
-export const otherOptionsRemedy = (name: string): string =>
-  `use the options that \`docker volume inspect ${name}\` shows on its node, or give the new volume another name`
+import { withKeptFolders } from '../volumes/kept-folders.ts'
+import {
+  optionsKeyOf,
+  otherOptionsRemedy,
+  plainOptionsKey,
+  wantedDriverOf,
+} from '../volumes/options.ts'
 
 /** Finds the risks of giving a service this spec. It need not exist yet. */
 export function findDataRisks(view: ClusterView, spec: ServiceSpec): ChangeRisk[] {

@@ -1,15 +1,15 @@
 // Gives names to the anonymous volumes of a stack's services, so that they are kept like named volumes.
 // The leader notes their paths beside the spec, because only a node knows an image's `VOLUME`s.
 import { hash32 } from '#mesh/base/hash.ts'
-import { memoize } from '../catalog-object.ts'
-import type { Mount } from '../container-spec.ts'
-import type { Service, ServiceSpec, Task, TaskSpec } from '../docker.ts'
-import { cleanPath } from '../formats/posix-path.ts'
-import { selectsMount } from '../labels/label-row.ts'
-import { readLabel } from '../labels/service-labels.ts'
-import { choseStartFirst, hasChosen, mayBeDefault } from '../deploy-notes.ts'
-import { trafficSettingsOf } from '../labels/traffic-labels.ts'
-import { modeView } from '../service-mode.ts'
+import { memoize } from './catalog-object.ts'
+import type { Mount } from './container-spec.ts'
+import type { Service, ServiceSpec, Task, TaskSpec } from './docker.ts'
+import { cleanPath } from './formats/posix-path.ts'
+import { selectsMount } from './labels/label-row.ts'
+import { readLabel } from './labels/service-labels.ts'
+import { choseStartFirst, hasChosen, mayBeDefault } from './deploy-notes.ts'
+import { trafficSettingsOf } from './labels/traffic-labels.ts'
+import { modeView } from './service-mode.ts'
 
 /** The label of a volume that stands for an anonymous volume. Its value is the path in the container. */
 export const anonymousPathLabel = 'meshd.stack.anonymous'
