@@ -86,6 +86,7 @@ import {
   renewRegistryAuth,
   updateService,
 } from './services/services.ts'
+import { getTicket, redeemTicket } from './services/stack-tickets.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
 import {
@@ -173,6 +174,8 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /tasks': ['reader', 'no-audit', listTasks],
   'GET /tasks/{}': [readerOr('deployer'), 'no-audit', inspectTask],
   'GET /tasks/{}/logs': [readerOr('deployer'), 'no-audit', taskLogs],
+  'GET /mesh/stacks/{}/ticket': ['deployer', 'no-audit', getTicket],
+  'POST /mesh/stacks/{}/ticket': ['deployer', 'audit', redeemTicket],
   'POST /mesh/services/validate': ['deployer', 'no-audit', validateService],
   'POST /mesh/networks/validate': ['deployer', 'no-audit', validateNetwork],
   'POST /mesh/networks/{}/isolation': ['deployer', 'audit', isolateNetwork],

@@ -44,6 +44,7 @@ import { lockDataDir, writePidFile } from '#platform/runtime/data-dir.ts'
 import { watchEventLoopDelay } from '#platform/runtime/event-loop-delay.ts'
 import { LogTail } from '#platform/runtime/log/log-tail.ts'
 import { createLog } from '#platform/runtime/log/logger.ts'
+import { extendStopTimeout, isMachineStopping } from '#platform/runtime/service-manager.ts'
 import { closeTimeoutMs, ShutdownSteps, waitForSignal } from '#platform/runtime/shutdown.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { systemRandom as random } from '#platform/runtime/system-random.ts'
@@ -80,8 +81,8 @@ const commandStops = {
   restart: { ...normalStop, leaveRunning: true },
 } as const
 
-/** Time for the tasks of a node that leaves its cluster to drain and stop. */
-const retireTimeoutMs = 60_000
+/** Time for the engine to stop and remove a node's tasks, beyond their drains and grace periods. */
+const stopMarginMs = 40_000
 
 const overlayStopNotice =
   'stopping the ingress: containers on overlay networks keep running, but without DNS and traffic ' +
@@ -499,9 +500,14 @@ async function prepareStop(context: StartedNode, stopRequest: StopRequest): Prom
   else if (!stopRequest.leaveRunning) {
     await shutdown.run('addresses', floating.handOver(), maxHandOverMs)
   }
+  const tasksTimeoutMs = agent.stopMs() + stopMarginMs
   if (stopRequest.membership !== 'kept') {
-    await shutdown.run('tasks', agent.retire(), retireTimeoutMs)
+    await shutdown.run('tasks', agent.retire(), tasksTimeoutMs)
     await shutdown.run('snapshots', snapshots.clear())
+  } else if (!stopRequest.leaveRunning && (await isMachineStopping())) {
+    // The engine would stop them all at once, and after the overlay networks have ended.
+    await extendStopTimeout(tasksTimeoutMs + stopMarginMs)
+    await shutdown.run('tasks', agent.stopTasks(), tasksTimeoutMs)
   }
   const containers = ingress.overlayContainerCount
   if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {

@@ -29,7 +29,7 @@ import type { IngressUser } from '#node/ingress-control/ingress-user.ts'
 import { networksOf } from '#model/network.ts'
 import { nodesOf } from '#model/node.ts'
 import { servingById } from '#model/service.ts'
-import { taskById, tasksOfNode } from '#model/task.ts'
+import { taskById } from '#model/task.ts'
 import { CallRecorder } from '#node/network/calls/call-recorder.ts'
 import { runCommand } from '#node/network/host-command.ts'
 import { TaskNetworks } from '#node/network/tasks/task-networks.ts'
@@ -97,8 +97,10 @@ export interface RunningAgent extends AsyncDisposable {
   readonly readCalls: CallRecorder['read']
   /** Returns the longest drain timeout among this node's tasks. */
   drainMs(): number
-  /** Returns the longest time that disposal may spend on draining and stopping tasks. */
+  /** Returns the longest time that the tasks may take to drain and stop. */
   stopMs(): number
+  /** Drains and stops all tasks, because the machine shuts down. */
+  stopTasks(): Promise<void>
   /** Drains the tasks on overlay networks that other nodes can stand in for. */
   withdraw(): Promise<void>
   /** Stops and removes every task, because the node leaves its cluster. */
@@ -163,6 +165,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
         return ingress.drain({ task, serviceId }, deadlineMs)
       },
       serviceDrainMs: (id) => servingById(store.view.catalog, id)?.mesh.drainMs,
+      specOf: (id) => servingById(store.view.catalog, id)?.body.Spec,
       probe: (address) => probe(address, overlays?.gatewayFor(address)),
       probeWithRequest: (address, request, signal) =>
         probeWithRequest(address, request, signal, overlays?.gatewayFor(address)),
@@ -243,12 +246,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     refreshVolume: (volume) => volumes?.refresh(volume),
     readCalls: () => calls.read(),
     drainMs: () => agent.drainMs,
-    stopMs: () => {
-      // Containers outlive the daemon; only processes are stopped.
-      if (engine.kind !== 'process') return 0
-      const tasks = tasksOfNode(store.view.catalog, node.self)
-      return agent.drainMs + Math.max(0, ...tasks.map(({ spec }) => spec.stopGraceMs))
-    },
+    stopMs: () => agent.stopMs,
+    stopTasks: () => agent.stopTasks(),
     withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
     async retire() {
       await Promise.all([agent.retire(), aliases?.keeper.leave(), calls.leave()])

@@ -105,6 +105,10 @@ export interface Mount {
   }
 }
 
+/** Whether a mount is a tmpfs with the option `uid` or `gid`. */
+export const hasTmpfsOwner = ({ TmpfsOptions }: Mount): boolean =>
+  TmpfsOptions?.Options?.some(([name]) => name === 'uid' || name === 'gid') === true
+
 /** A volume driver or log driver with its options. */
 export interface Driver {
   readonly Name?: string

@@ -80,7 +80,9 @@ export interface Platform {
 }
 
 const defaultRestartDelayNs = 5e9
-const defaultStopGraceNs = 10e9
+/** The time between the stop signal and SIGKILL, unless the spec sets another. */
+export const defaultStopGraceMs = 10_000
+const defaultStopGraceNs = defaultStopGraceMs * 1e6
 const noContainer: ContainerSpec = { Image: '' }
 
 /**

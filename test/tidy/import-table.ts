@@ -98,6 +98,7 @@ export const modelOrder: readonly (string | readonly string[])[] = [
   'service.ts',
   'spec-changes.ts',
   'deploy-mark.ts',
+  'dependencies.ts',
   'host-access.ts',
   ['task.ts', 'jobs'],
   'task-ports.ts',

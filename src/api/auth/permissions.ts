@@ -53,6 +53,8 @@ export const releaserEndpoints: ReadonlySet<string> = new Set<EndpointName>([
   // The writes and their dry runs. A blob has no name, so its upload needs no check.
   'POST /services/{}/update',
   'POST /services/{}/registry-auth',
+  'GET /mesh/stacks/{}/ticket',
+  'POST /mesh/stacks/{}/ticket',
   'POST /mesh/services/validate',
   'POST /mesh/access/validate',
   'POST /mesh/restore-points/{}',

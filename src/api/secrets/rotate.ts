@@ -22,6 +22,7 @@ import { servicesRollingBackTo, servicesUsing } from '#model/data-users.ts'
 import { releaserScopeOf } from '../server/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decodeBody } from '../server/decode.ts'
+import { checkFence } from '../server/deploy-fence.ts'
 import type { Caller } from '../server/deps.ts'
 import { asStored, findService } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
@@ -65,7 +66,8 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const { outcome, id, name, revision, former } = await retryOnContention(context, async (view) => {
     checkReleaserPut(context, view, { caller, kind, spec })
     const plan = planPut(context, view.catalog, kind, spec)
-    if (!isDryRun && plan.changes.length > 0) await context.write(plan.changes)
+    const fence = checkFence(view.catalog, request.query.get('fence'), spec)
+    if (!isDryRun && plan.changes.length > 0) await context.write([...plan.changes, ...fence])
     return plan
   })
 

@@ -10,6 +10,7 @@ import { repositoryKind } from '#model/backup/repository.ts'
 import { getBody, typedBody } from '#model/catalog-object.ts'
 import { describePortHolder } from '#model/cluster/edge.ts'
 import { hasSeenSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
+import { stackDeployKind } from '#model/cluster/stack-ticket.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
 import { serviceById } from '#model/service.ts'
@@ -155,6 +156,7 @@ export class ApiContext {
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
         if (refusal.ref.kind === 'fence') return lostRace('another network was created')
+        if (refusal.ref.kind === stackDeployKind) return lostRace('another deploy has begun')
         if (refusal.ref.kind === repositoryKind) {
           return lostRace('the leader has added a repository')
         }

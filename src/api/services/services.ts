@@ -24,6 +24,7 @@ import {
 } from '../server/api-context.ts'
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
+import { checkFence } from '../server/deploy-fence.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findRequestedService, listObjects, type Stored } from '../server/lookup.ts'
 import { countServiceTasks } from '../server/render.ts'
@@ -131,11 +132,14 @@ interface ServiceWrite {
   readonly isImported?: boolean
   /** The parameter `previewed`, an extension: the client has the warnings about its whole stack's access. */
   readonly isPreviewed?: boolean
+  /** The parameter `fence`, an extension: the token of the deploy that the write is part of. */
+  readonly fence?: string | null
 }
 
 const writeFlagsOf = (
   query: URLSearchParams,
-): Pick<ServiceWrite, 'isImported' | 'isPreviewed'> => ({
+): Pick<ServiceWrite, 'isImported' | 'isPreviewed' | 'fence'> => ({
+  fence: query.get('fence'),
   isImported: queryFlag(query, 'imported'),
   isPreviewed: queryFlag(query, 'previewed'),
 })
@@ -146,7 +150,15 @@ const writeFlagsOf = (
 export async function writeService(
   context: ApiContext,
   view: ClusterView,
-  { id, draft, ifVersion, warnings: ignored = [], isImported = false, isPreviewed }: ServiceWrite,
+  {
+    id,
+    draft,
+    ifVersion,
+    warnings: ignored = [],
+    isImported = false,
+    isPreviewed,
+    fence = null,
+  }: ServiceWrite,
 ): Promise<ResponseWarnings> {
   const drafted = viewOfDraft(id, draft)
   const IsImported = isImported || serviceById(view.catalog, id)?.body.IsImported
@@ -182,6 +194,7 @@ export async function writeService(
   await context.write([
     ...restorePoint,
     ifVersion === null ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
+    ...checkFence(view.catalog, fence, service.body.Spec),
     ...attached.changes,
     ...checkReferences(object, view),
   ])
@@ -288,8 +301,11 @@ function isRollbackRequest(query: URLSearchParams): boolean {
 
 /** `DELETE /services/{id}`. The leader then stops the tasks. */
 export const removeService: ApiHandler<'DELETE /services/{}'> = async (context, request) => {
-  const { id } = findRequestedService(await context.linearizableView(), request)
-  await context.write([deleteChange('service', id, null)])
+  await retryOnContention(context, (view) => {
+    const { id, body } = findRequestedService(view, request)
+    const fence = checkFence(view.catalog, request.query.get('fence'), body.Spec)
+    return context.write([deleteChange('service', id, null), ...fence])
+  })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }
 

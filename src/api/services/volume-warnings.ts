@@ -2,6 +2,8 @@
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
+import { dependsOn } from '#model/dependencies.ts'
+import { isJob } from '#model/jobs/job.ts'
 import { listOf } from '#model/formats/words.ts'
 import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -63,12 +65,18 @@ function writerWarnings({ catalog }: ClusterView, service: ServiceView): string[
   if (isScaledToZero(service.mode)) return []
   const conflict = findWriterConflict(catalog, service)
   if (conflict !== null) return [withRemedy(`its tasks wait: ${conflict.reason}`, conflict.hint)]
-  const others = otherWritersOf(catalog, service).filter(holdsVolume)
+  const others = otherWritersOf(catalog, service)
+    .filter(holdsVolume)
+    .filter((other) => !runsBefore(other.service, service) && !runsBefore(service, other.service))
   return [...Map.groupBy(others, ({ mount }) => mount.source)].map(([name, writers]) => {
     const names = listOf([...new Set(writers.map((it) => it.service.name))])
     return `volume ${name} is also written by ${names}. Two programs that write the same files corrupt a database; mount it read-only where a service only reads`
   })
 }
+
+/** Whether a job prepares the data of a service that depends on it. */
+const runsBefore = ({ body: job }: ServiceView, { body }: ServiceView): boolean =>
+  isJob(job.Spec.Mode) && dependsOn(body.Spec, job.Spec)
 
 const isShared = (view: ClusterView, name: string): boolean =>
   volumesNamed(view.catalog, name).some(({ body }) => body.IsShared) ||

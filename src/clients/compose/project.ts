@@ -25,6 +25,8 @@ export interface ComposeProject {
   readonly isSwarmCompatible: boolean
   /** The services of the active profiles. Their env files are folded into `environment`. */
   readonly services: Readonly<Record<string, ComposeService>>
+  /** The services of the other profiles, as the files have them. */
+  readonly inactiveServices: Readonly<Record<string, ComposeService>>
   readonly networks: Named<ComposeNetwork>
   readonly volumes: Named<ComposeVolume>
   readonly secrets: Named<ComposeFileObject>
@@ -71,6 +73,7 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
     services: Object.fromEntries(
       active.map(([key, each]) => [key, finishService(withImage(each, key, context), context)]),
     ),
+    inactiveServices: Object.fromEntries(all.filter(([, service]) => !isActive(service))),
     networks: named<ComposeNetwork>('networks', { default: {}, ...model.networks }),
     volumes: named('volumes', model.volumes),
     secrets: named('secrets', model.secrets),
@@ -87,7 +90,10 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
     const { build: _, ...rest } = service
     return context.builds ? rest : service
   })
-  warnOfIgnoredKeys({ ...model, ...project, services, extensions: null }, scope.diagnostics)
+  warnOfIgnoredKeys(
+    { ...model, ...project, services, inactiveServices: null, extensions: null },
+    scope.diagnostics,
+  )
   return project
 }
 

@@ -140,11 +140,24 @@ export const undoFitsIntoWait = (task: TaskView, service: ServiceView): boolean 
 const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
   task.body.IsUpdate === true && task.specVersion >= service.updateVersion
 
+/**
+ * Whether a task has completed in a service that runs once, as a stack's service without `restart` and
+ * ports may. An update that replaces a server, or that can be undone, still fails by such an exit.
+ */
+const isMeantToComplete = (task: TaskView, { template, rollout, ports }: ServiceView): boolean =>
+  task.state === 'complete' &&
+  template.restart.condition === 'on-failure' &&
+  rollout.order === 'stop-first' &&
+  rollout.failureAction === 'pause' &&
+  ports.length === 0 &&
+  !task.body.RoutePorts?.length
+
 /** Whether a task shows that the update failed in its slot. The reaper keeps one such task. */
 export const isFailedAttempt = (task: TaskView, service: ServiceView): boolean =>
   isCreatedByUpdate(task, service) &&
   hasEndedByItself(task) &&
   !wasInterrupted(task) &&
+  !isMeantToComplete(task, service) &&
   (runningAtMs(task) === null || runTimeMs(task) < service.rollout.monitorMs)
 
 /**

@@ -3,6 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { memoize } from '#model/catalog-object.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
+import { stopGroups } from '#model/dependencies.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { formatGoDuration } from '#model/formats/units.ts'
@@ -71,7 +72,7 @@ export class Sleeper {
     }
     this.#timers = timers
     this.#needed = neededBy(catalog, busy)
-    this.#due = idle.difference(this.#needed)
+    this.#due = firstToStop(catalog, services, idle.difference(this.#needed))
   }
 
   /**
@@ -116,6 +117,34 @@ export class Sleeper {
     const text = `${replicasOf(state, service)} → 0: no traffic for ${formatGoDuration(sleep.idleMs)}`
     return withDecision(asleep, 'sleep', text, nowMs)
   }
+}
+
+/**
+ * Returns those of the due services that nothing needs which falls asleep too. An application may write
+ * to its database while it stops.
+ */
+function firstToStop(
+  catalog: CatalogReader,
+  services: readonly ServiceView[],
+  due: Set<string>,
+): Set<string> {
+  if (due.size === 0) return due
+  const isStopping = (service: ServiceView): boolean =>
+    isAsleep(trafficStateOf(catalog, service.id), service) &&
+    tasksOfService(catalog, service.id).some(({ hasEnded, body }) => !hasEnded && !body.IsLost)
+
+  const [first = []] = stopGroups(
+    services.filter((it) => due.has(it.id) || isStopping(it)),
+    ({ body }) => body.Spec,
+    (service) => {
+      const needed = [...neededBy(catalog, [service]).values()].map((it) => it.service)
+      // Services that need each other fall asleep together.
+      return needed
+        .filter((it) => !neededBy(catalog, [it]).has(service.id))
+        .map(({ body }) => body.Spec)
+    },
+  )
+  return due.intersection(new Set(first.map(({ id }) => id)))
 }
 
 /** Whether a paused update has left tasks of the old version. A task that was removed would not return. */

@@ -1,6 +1,7 @@
 // The fields of a service that a releaser may change: what runs inside its containers. Whoever chooses
 // the image controls the process, so these fields give nothing more. Every other field is fixed, also a
 // field that is added later, because mounts, networks, ports and labels can lead into another stack.
+import { dependsOnLabel } from '../dependencies.ts'
 import { deployNumberOf, withDeployNumber } from '../deploy-mark.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { repositoryOf } from '../formats/image-reference.ts'
@@ -39,7 +40,8 @@ export function withFreeFields(stored: ServiceSpec, wanted: ServiceSpec): Servic
   ])
   // Clients write the platforms and the label together with the image.
   const Placement = copyFields(task.Placement ?? {}, wantedTask.Placement ?? {}, ['Platforms'])
-  const Labels = copyFields(stored.Labels ?? {}, wanted.Labels ?? {}, [imageLabel])
+  // The order of a stop has no effect outside the stack.
+  const Labels = copyFields(stored.Labels ?? {}, wanted.Labels ?? {}, [imageLabel, dependsOnLabel])
 
   const copy = {
     ...copyFields(stored, wanted, ['UpdateConfig', 'RollbackConfig']),

@@ -4,6 +4,7 @@ import type { Viewer } from '#mesh/catalog/policy.ts'
 import type { CatalogReader, ObjectRef, StoredObject } from '#mesh/catalog/types.ts'
 import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
+import { dependsOnLabel } from '../dependencies.ts'
 import { labelsNamedBy } from '../edge/read/traefik/default-rule.ts'
 import { writerLabels } from '../volumes/foreign-writers.ts'
 import { isNetworkLabel } from './edge-network.ts'
@@ -214,7 +215,8 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
   const ruleLabels = extraLabelsOf(catalog)
   const isVisible = (label: string): boolean => {
     if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)
-    if (label.startsWith('mesh.') || [namespaceLabel, ...writerLabels].includes(label)) {
+    const stackLabels = [namespaceLabel, dependsOnLabel, ...writerLabels]
+    if (label.startsWith('mesh.') || stackLabels.includes(label)) {
       return true
     }
     return ruleLabels.includes(label) && servesEdge(catalog, worker)

@@ -17,7 +17,8 @@ import { taskView, type TaskView } from '#model/task.ts'
 import { containerRequest } from './container-request.ts'
 import { DataGate } from './data-gate.ts'
 import { EngineMonitor } from './engine-monitor.ts'
-import type { NodeDescription } from '#model/docker.ts'
+import { stopGroups } from '#model/dependencies.ts'
+import type { NodeDescription, ServiceSpec } from '#model/docker.ts'
 import { NodeStatusReporter, type NodeStatusOptions } from './node-status.ts'
 import type { OomCounters } from './oom-counters.ts'
 import { OomMonitor } from './oom-monitor.ts'
@@ -41,12 +42,12 @@ export interface AgentDeps extends TaskServices {
   readonly secrets?: Pick<SecretsDir, 'check' | 'deliver' | 'prune'>
   /** Keeps the volumes of this node's tasks. Absent if the engine has no mounts. */
   readonly volumes?: TaskVolumes | undefined
+  /** Returns a service's spec, whose labels say what it depends on. Without it, tasks stop together. */
+  readonly specOf?: (serviceId: string) => ServiceSpec | undefined
   /** Without them, OOM kills are not counted. */
   readonly oomCounters?: OomCounters
 }
 
-/** Stop grace period of an orphan, whose spec is no longer known. */
-const orphanGraceMs = 10_000
 const secretsRetryMs = 30_000
 /** How often the processes of tasks are checked while the engine is unreachable. */
 const processCheckPeriodMs = 500
@@ -131,7 +132,10 @@ export class Agent {
    * removed, so the list must come from a current catalog.
    */
   update(tasks: readonly StoredObject[]): void {
-    if (this.#isStopping) return
+    if (!this.#isStopping) this.#assign(tasks)
+  }
+
+  #assign(tasks: readonly StoredObject[]): void {
     this.#tasks = tasks
     const assigned = new Set(tasks.map((task) => task.id))
     if (!this.#isRetiring) this.#deps.volumes?.follow()
@@ -169,6 +173,19 @@ export class Agent {
     await Promise.all(controllers.map((controller) => controller.withdraw()))
   }
 
+  /** The longest time that the tasks may take to drain and stop, each before those that it depends on. */
+  get stopMs(): number {
+    const longest = this.#stopGroups.map((group) => Math.max(...group.map((it) => it.stopMs)))
+    return longest.reduce((sum, ms) => sum + ms, 0)
+  }
+
+  /** Drains and stops all tasks, each before those that it depends on. The leader replaces them. */
+  async stopTasks(): Promise<void> {
+    this.#isStopping = true
+    this.status.setStopping()
+    await this.#stopInTurn(this.#stopGroups, (controller) => controller.stopWithDaemon())
+  }
+
   /**
    * Stops the agent. Docker containers keep running for the next daemon to adopt. Processes are
    * drained and stopped.
@@ -176,10 +193,7 @@ export class Agent {
   async stop(): Promise<void> {
     this.#isStopping = true
     this.status.setStopping()
-    if (this.#deps.engine.kind === 'process') {
-      for (const controller of this.#controllers.values()) controller.stopWithDaemon()
-      await this.#waitUntil(() => this.#isIdle)
-    }
+    if (this.#deps.engine.kind === 'process') await this.stopTasks()
     this.#unwatch()
     this.#monitor.close()
     this.#stopProcessChecks?.()
@@ -194,8 +208,9 @@ export class Agent {
   async retire(): Promise<void> {
     this.#isRetiring = true
     this.status.setStopping()
-    this.update([])
     this.#isStopping = true
+    await this.#stopInTurn(this.#stopGroups.slice(0, -1), (controller) => controller.unassign())
+    this.#assign([])
     // The wait does not end if the engine is down. Running containers keep the files they mounted.
     await this.#deps.secrets?.prune(() => true)
     await this.#waitUntil(() => this.#controllers.size === 0 && this.#removing.size === 0)
@@ -363,7 +378,7 @@ export class Agent {
     log.info({ task: taskId, container: id }, 'removing orphaned container')
     this.#removing.add(id)
     const result = await this.#monitor.call(async (engine) => {
-      await engine.stop(id, { signal: null, graceMs: orphanGraceMs })
+      await engine.stop(id, { signal: null, graceMs: null })
       this.#gate.forgetOrphan(taskId)
       this.#checkData(({ isWaiting }) => isWaiting)
       await engine.remove(id)
@@ -399,8 +414,19 @@ export class Agent {
     if (this.#waiter?.condition() === true) this.#waiter.resolve()
   }
 
-  get #isIdle(): boolean {
-    return [...this.#controllers.values()].every((controller) => !controller.isActive)
+  get #stopGroups(): TaskController[][] {
+    const controllers = [...this.#controllers.values()]
+    return stopGroups(controllers, ({ serviceId }) => this.#deps.specOf?.(serviceId))
+  }
+
+  async #stopInTurn(
+    groups: readonly (readonly TaskController[])[],
+    stop: (controller: TaskController) => void,
+  ): Promise<void> {
+    for (const group of groups) {
+      for (const controller of group) stop(controller)
+      await this.#waitUntil(() => group.every(({ isActive }) => !isActive))
+    }
   }
 
   #waitUntil(condition: () => boolean): Promise<void> {

@@ -55,6 +55,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     ...(context.targetPorts.length > 0 && { hasEarlyChecks: true }),
     options: task.containerOptions,
     stopSignal: spec.stopSignal,
+    stopGraceMs: spec.stopGraceMs,
     logDriver: spec.logDriver,
     registryAuth: spec.registryAuth,
     hostPorts: spec.hostPorts,

@@ -242,6 +242,15 @@ export class TaskController {
     return Math.max(drainMs ?? defaultDrainMs, this.#deps.serviceDrainMs?.(serviceId) ?? 0)
   }
 
+  /** How long the task may take to drain and stop. */
+  get stopMs(): number {
+    return this.drainMs + this.#task.spec.stopGraceMs
+  }
+
+  get serviceId(): string {
+    return this.#task.serviceId
+  }
+
   /** Whether the task is in a terminal state, according to this daemon or an earlier one. */
   get hasEnded(): boolean {
     return hasEnded(this.#record?.state ?? this.#task.state)

@@ -36,12 +36,12 @@ export interface ContainerEngine {
   /** Starts a container. Does nothing if it was started before, because a task runs only once. */
   start(id: string): Promise<void>
   /**
-   * Sends the stop signal (null for the default), then SIGKILL after `graceMs`. Resolves when the
-   * container has exited.
+   * Sends the stop signal, then SIGKILL after `graceMs`. Null selects what the container was created
+   * with. Resolves when the container has exited.
    */
   stop(
     id: string,
-    options: { readonly signal: string | null; readonly graceMs: number },
+    options: { readonly signal: string | null; readonly graceMs: number | null },
   ): Promise<void>
   /** Removes a container. Succeeds if it does not exist. */
   remove(id: string): Promise<void>
@@ -155,6 +155,8 @@ export interface ContainerRequest {
   /** What the `mesh.container.*` labels add. */
   readonly options?: ContainerOptions
   readonly stopSignal: string | null
+  /** The grace period of a stop that names none, as when the engine shuts down. */
+  readonly stopGraceMs?: number
   readonly logDriver: Driver | null
   /** The client's `X-Registry-Auth` header. It holds credentials and must not be logged. */
   readonly registryAuth: string | null

@@ -152,6 +152,7 @@ export class TaskMachine {
   #isSlowToListen = false
   #isRecordTooLarge = false
   #hasProcessExited = false
+  #wasHealthy: boolean
   #desired: DesiredState
   #isUnassigned = false
   #isDaemonStopping = false
@@ -177,6 +178,7 @@ export class TaskMachine {
     this.#requests = options.requests ?? []
     this.#desired = options.desired
     this.#state = options.lastState
+    this.#wasHealthy = options.lastState === 'running'
   }
 
   /** Whether a container of the task runs, or a request for one is in progress. */
@@ -429,7 +431,7 @@ export class TaskMachine {
     const needsReplacement =
       this.#isDaemonStopping && !this.#isUnassigned && isRunnable(this.#desired)
     return needsReplacement
-      ? failed('the daemon of its node was stopped')
+      ? failed('the daemon of its node was stopped', 'interrupted')
       : { ...shutdown, ...this.#requestError }
   }
 
@@ -614,7 +616,10 @@ export class TaskMachine {
     if (isRestarted) return this.#drainAndStop(restarted)
     if (container.isDisconnected === true) return this.#drainAndStop(disconnected)
     if (container.hasLostSocket === true) return this.#drainAndStop(socketLost)
-    if (container.health === 'unhealthy') return this.#drainAndStop(unhealthy(shown))
+    this.#wasHealthy ||= container.health === 'healthy'
+    if (container.health === 'unhealthy') {
+      return this.#drainAndStop(unhealthy(shown, this.#wasHealthy))
+    }
     return this.#phase === 'awaiting-ready' ? this.#checkReadiness() : this.#enterRunning()
   }
 

@@ -46,8 +46,14 @@ export const failed = (reason: string, errCode?: TaskErrorCode): TaskResult => (
  * Returns the result of a task whose health check failed too often. The error includes the last
  * line of the check's output.
  */
-export const unhealthy = ({ healthOutput }: ContainerStatus): TaskResult =>
-  failed(`unhealthy container${healthOutput === undefined ? '' : `: ${healthOutput}`}`, 'unhealthy')
+export function unhealthy({ healthOutput }: ContainerStatus, wasHealthy = true): TaskResult {
+  const output = healthOutput === undefined ? '' : `: ${healthOutput}`
+  const suffix = wasHealthy
+    ? ''
+    : ' (it was never healthy; a slow start needs a longer start_period)'
+  const error = `unhealthy container${output}`.slice(0, maxErrLength - suffix.length)
+  return failed(error + suffix, 'unhealthy')
+}
 
 /**
  * Replaces what a container printed by a note on where to read it. A task's status reaches events

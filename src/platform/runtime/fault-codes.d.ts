@@ -21,6 +21,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'not-admitted'
       | 'not-found'
       | 'out-of-sequence'
+      | 'overtaken'
       | 'receiver-failed'
       | 'task-failed'
       | 'task-not-running'

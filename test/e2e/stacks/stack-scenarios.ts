@@ -135,9 +135,10 @@ const example: Scenario = {
 
       await retitle('Second', 'Third')
       await docker('stack', 'deploy', ...common, 'notes')
+      // docker has dropped the label with the order of a stop. Nothing else differs.
       assert.match(
         await outputOf(n1.daemon.meshctl('stack', 'deploy', ...ordered)),
-        /^no changes\n/,
+        /^(?:update service \w+\n {2}\+ Labels\.meshd\.stack\.depends-on\n)+(?! |update|rerun)/,
       )
       assert.equal(await pageOf(fixture, n2), 'Third\nThe first note\nAnother\n')
     })

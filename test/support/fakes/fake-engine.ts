@@ -78,10 +78,13 @@ export class FakeEngine implements ContainerEngine {
     this.change(id, { running: true, started: true, pid: 7, address: '10.0.0.1' })
   }
 
-  async stop(id: string, options: { signal: string | null; graceMs: number }): Promise<void> {
+  async stop(
+    id: string,
+    options: { signal: string | null; graceMs: number | null },
+  ): Promise<void> {
     await this.#respond(id)
     if (this.containers.get(id)?.state.running !== true) return
-    this.calls.push(`stop ${id} ${options.signal ?? 'default'} ${options.graceMs}`)
+    this.calls.push(`stop ${id} ${options.signal ?? 'default'} ${options.graceMs ?? 'default'}`)
     this.exit(id, 0)
   }
 

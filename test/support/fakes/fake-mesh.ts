@@ -16,6 +16,7 @@ import type {
 import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import type { Member, MemberState } from '#mesh/membership/types.ts'
 import type { LeaderView, NodeRole, ProposeOptions } from '#mesh/node/mesh-node.ts'
+import { stackDeployKind } from '#model/cluster/stack-ticket.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import type { Node, ServiceSpec, Task, TaskCause } from '#model/docker.ts'
 import type { ContainerListing } from '#model/edge/container-record.ts'
@@ -141,7 +142,10 @@ export class FakeMesh {
   ): Promise<ApplyResult> {
     if (this.fault !== null) throw this.fault
     const result = this.apply(changes, request)
-    this.#reconcile()
+    // A deploy's ticket changes no service, so the tasks that a test has arranged stay.
+    const isTicket = (it: Change): boolean =>
+      it.kind !== 'delete' && it.object.kind === stackDeployKind
+    if (changes.length === 0 || !changes.every(isTicket)) this.#reconcile()
     return result
   }
 

@@ -205,9 +205,11 @@ function tmpfsMounts(service: ComposeService, diagnostics: Diagnostics): Mount[]
       if (SizeBytes !== null) TmpfsOptions = { ...TmpfsOptions, SizeBytes }
       else if (/^mode=0?[0-7]{1,4}$/.test(option)) {
         TmpfsOptions = { ...TmpfsOptions, Mode: Number.parseInt(option.slice(5), 8) }
-      } else if (option === 'exec') TmpfsOptions = { ...TmpfsOptions, Options: [['exec']] }
-      else if (option !== 'ro' && !defaultTmpfsOptions.includes(option)) {
-        diagnostics.warn(at, `ignored: ${option}; a tmpfs takes size, mode, ro and exec`)
+      } else if (/^(?:exec|[ug]id=\d{1,10})$/.test(option)) {
+        const Options: (readonly string[])[] = [...(TmpfsOptions.Options ?? []), option.split('=')]
+        TmpfsOptions = { ...TmpfsOptions, Options }
+      } else if (option !== 'ro' && !defaultTmpfsOptions.includes(option)) {
+        diagnostics.warn(at, `ignored: ${option}; a tmpfs takes size, mode, uid, gid, ro and exec`)
       }
     }
 

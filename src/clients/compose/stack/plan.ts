@@ -3,8 +3,11 @@ import type { IpamConfig, ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
 import { mapReferences } from '#model/secrets/data-reference.ts'
 import { namespaceLabel, withReplicas } from '#model/service.ts'
+import { isJob } from '#model/jobs/job.ts'
 import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
+import { withDefaultRestart } from './default-restart.ts'
+import { isStopOrder, withJobReruns } from './dependencies.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
 import { scaleLabel } from '#model/labels/traffic-labels.ts'
 import { predefinedNetworks } from '#model/network.ts'
@@ -64,7 +67,7 @@ export interface DeployedState {
 export interface ServiceStep extends StackService {
   /**
    * What the deployment does with the service. `rerun` is for an unchanged job whose last run
-   * failed, or preceded a rotation.
+   * failed or preceded a rotation, or that runs before or after a changed service.
    */
   readonly action: 'create' | 'update' | 'rerun' | 'keep'
   /** The id of the existing service. Empty for `create`. */
@@ -91,7 +94,9 @@ export function planDeployment(
 ): StackPlan {
   const names = new Set(stack.services.map(({ spec }) => spec.Name))
   const others = state.services.filter(({ Spec }) => !names.has(Spec.Name))
-  const orphans = others.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack.name)
+  const orphans = others
+    .filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack.name)
+    .filter(({ Spec }) => !stack.inactiveNames.includes(Spec.Name))
   const staying = options.prunes ? others.filter((each) => !orphans.includes(each)) : others
   checkPorts(stack, staying, diagnostics)
 
@@ -111,14 +116,11 @@ export function planDeployment(
     }
   }
 
-  return {
-    orphans,
-    networks: stack.networks.filter((network) => isToBeCreated(network, stack, state, diagnostics)),
-    data: state.data,
-    services: withPortOrder(stack, state.services, diagnostics).map((service) =>
-      planService(service, stack, state, diagnostics),
-    ),
-  }
+  const networks = stack.networks.filter((it) => isToBeCreated(it, stack, state, diagnostics))
+  const steps = withPortOrder(stack, state.services, diagnostics).map((service) =>
+    planService(service, stack, state, diagnostics),
+  )
+  return { orphans, networks, data: state.data, services: withJobReruns(steps, stack.services) }
 }
 
 function isToBeCreated(
@@ -242,13 +244,14 @@ function withPortOrder(
 const modeOf = ({ Mode }: ServiceSpec): string => modeView(Mode).kind
 
 function planService(
-  service: StackService,
+  written: StackService,
   stack: Stack,
   state: DeployedState,
   diagnostics: Diagnostics,
 ): ServiceStep {
-  const { Name } = service.spec
+  const { Name } = written.spec
   const current = state.services.find(({ Spec }) => Spec.Name === Name)
+  const service = stack.isSwarmCompatible ? written : withDefaultRestart(written, current?.Spec)
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
   if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
 
@@ -268,7 +271,7 @@ function planService(
   const changes = specChanges(
     withNetworkNames(comparableSpec(current, spec), state.networks),
     withNetworkNames(spec, state.networks),
-  )
+  ).filter((change) => !isJob(spec.Mode) || !isStopOrder(change))
   const { State, IsOutdated = false } = current.JobStatus ?? {}
   const needsRun = (State === 'failed' || IsOutdated) && !spec.Labels?.['mesh.job.schedule']
   const ifUnchanged = needsRun ? 'rerun' : 'keep'

@@ -14,6 +14,7 @@ import { usedKeys, type ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'
 import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.ts'
+import { withStopOrder } from './dependencies.ts'
 import { buildSecretsOf } from './builds.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
 import { warnOfHostAccess } from './host-warnings.ts'
@@ -29,6 +30,8 @@ export interface Stack {
   readonly data: readonly StackData[]
   /** The services, each after its dependencies. */
   readonly services: readonly StackService[]
+  /** The names of the services that only inactive profiles have. A deploy leaves them as they are. */
+  readonly inactiveNames: readonly string[]
 }
 
 /** A network that a service of the stack uses. */
@@ -52,6 +55,8 @@ export interface StackData {
 export interface StackService {
   readonly spec: ServiceSpec
   readonly dependencies: readonly ServiceDependency[]
+  /** Whether a service of any profile waits for this one to complete, which makes it a job. */
+  readonly isAwaited: boolean
   /** The keys as the files have them, for the position of an error. */
   readonly written: ComposeService
   readonly at: SourcePosition
@@ -75,12 +80,7 @@ export function toStack(context: ConversionContext): Stack | null {
   const byKey = new Map(services)
 
   const dependencies = orderServices(project, diagnostics)
-  const awaited = new Set(
-    [...dependencies.values()]
-      .flat()
-      .filter(({ condition }) => condition === 'service_completed_successfully')
-      .map(({ service }) => service),
-  )
+  const awaited = awaitedKeysOf(project)
 
   const attached = services.filter(([, service]) => !service.network_mode)
   const usedNetworks = [...usedKeys(attached, 'networks')]
@@ -105,22 +105,32 @@ export function toStack(context: ConversionContext): Stack | null {
     name: project.name,
     isSwarmCompatible: project.isSwarmCompatible,
     networks: [...new Map(networks.map((network) => [network.name, network])).values()],
+    inactiveNames: Object.keys(project.inactiveServices).map((key) => serviceName(project, key)),
     data: dataKinds.flatMap((kind) => toDataObjects(kind, context)),
     services: [...dependencies].flatMap(([key, own]) => {
       const service = byKey.get(key) ?? {}
-      const isAwaited = awaited.has(serviceName(project, key))
+      const isAwaited = awaited.has(key)
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
       if (spec !== undefined) warnOfHostAccess(service, spec, diagnostics)
       return spec === undefined
         ? []
-        : [{ spec, dependencies: own, written: service, at: positionOf(service) }]
+        : [{ spec, dependencies: own, isAwaited, written: service, at: positionOf(service) }]
     }),
   }
   if (diagnostics.hasErrors) return null
 
   const specs = stack.services.map(({ spec }) => spec)
   const labelled = stack.services.map((it) => ({ ...it, spec: withVolumePeers(it.spec, specs) }))
-  return { ...stack, services: labelled }
+  return { ...stack, services: project.isSwarmCompatible ? labelled : withStopOrder(labelled) }
+}
+
+/** Returns the keys of the services for whose completion a service of any profile waits. */
+function awaitedKeysOf({ services, inactiveServices }: ComposeProject): Set<string> {
+  const entries = Object.values({ ...inactiveServices, ...services }).flatMap(({ depends_on }) =>
+    Object.entries(depends_on ?? {}),
+  )
+  const awaited = entries.filter(([, it]) => it.condition === 'service_completed_successfully')
+  return new Set(awaited.map(([key]) => key))
 }
 
 /**

@@ -1,6 +1,6 @@
 // The `service` commands, except for those that have a file of their own.
 import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
-import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { unnamedService } from '#model/responses/access.ts'
 import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
@@ -28,6 +28,7 @@ import {
   removeEach,
   type Session,
 } from '../session/session.ts'
+import { findInStopOrder, waitForDependents } from './stop-order.ts'
 import { expandStacks } from './stack-names.ts'
 import { withChosenOrder, withNotedChoices } from './update-order.ts'
 import { converge } from '../rollout/converge.ts'
@@ -275,23 +276,18 @@ export async function removeServices(
   names: readonly string[],
   flags: object,
 ): Promise<void> {
-  const RemovedServices: string[] = []
-  for (const name of names) {
-    // The removal reports a name that is unknown or ambiguous, and goes on with the other names.
-    const service = await session.client.call('GET /services/{}', name).catch((error: unknown) => {
-      if (![400, 404].includes(refusalOf(error)?.status ?? 0)) throw error
-    })
-    if (service) RemovedServices.push(service.Spec.Name)
-  }
+  const { groups, services } = await findInStopOrder(session, names)
+  const RemovedServices = [...services.values()].map(({ Spec }) => Spec.Name)
   if (!(await checkChange(session, { RemovedServices }, flags))) {
     return forEachItem(names, session, async (name) => {
       session.io.out(`remove service ${(await findService(session, name)).Spec.Name}\n`)
     })
   }
 
-  await removeEach(names, session, async (name) => {
-    const { ID } = await findService(session, name)
-    await session.client.call('DELETE /services/{}', ID)
+  await removeEach(groups.flat(), session, async (name) => {
+    const service = await findService(session, name)
+    await waitForDependents(session, service, services.values())
+    await session.client.call('DELETE /services/{}', service.ID)
   })
 }
 

@@ -1,5 +1,6 @@
 // `service start|stop`, which remove and set the label `mesh.stopped`, and `service wake`.
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import { dependsOn } from '#model/dependencies.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { withStopped } from '#model/service.ts'
@@ -9,8 +10,17 @@ import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './service.ts'
 import { expandStacks } from './stack-names.ts'
+import {
+  findInStopOrder,
+  waitForDependents,
+  waitUntilStarted,
+  waitUntilStopped,
+} from './stop-order.ts'
 
-/** Starts or stops the named services, and then waits for them unless `--detach` is set. */
+/**
+ * Starts or stops the named services in the order of their dependencies, and then waits for them unless
+ * `--detach` is set. A stop waits for a service's dependents even then, because they may still write to it.
+ */
 export async function setServicesState(
   action: 'start' | 'stop',
   session: Session,
@@ -18,23 +28,42 @@ export async function setServicesState(
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
+  const isStop = action === 'stop'
+  const { groups, services } = await findInStopOrder(session, names)
   const changes = new Map<string, ServiceChange>()
-  await forEachItem(names, session, (name) =>
-    retryOutOfSequence(async () => {
-      const { ID, Version, Spec } = await findService(session, name)
-      const isChange = isStopped(Spec.Labels) !== (action === 'stop')
-      if (isChange) {
-        const spec = withStopped(Spec, action === 'stop')
-        printWarnings(session, await session.client.updateService(ID, Version.Index, { spec }))
-      }
-      changes.getOrInsert(ID, isChange ? 'scale' : 'none')
-      session.io.out(`${Spec.Name}\n`)
-    }),
-  )
+
+  await forEachItem((isStop ? groups : groups.toReversed()).flat(), session, async (name) => {
+    const service = services.get(name) ?? (await findService(session, name))
+    if (isStop) await waitForDependents(session, service, services.values(), flags)
+    else if (flags.detach !== true) {
+      const started = [...services.values()].filter(({ ID }) => changes.get(ID) === 'scale')
+      await waitUntilStarted(
+        session,
+        started.filter(({ Spec }) => dependsOn(service.Spec, Spec)),
+      )
+    }
+
+    const isChange = await setStopped(session, service.ID, isStop)
+    changes.getOrInsert(service.ID, isChange ? 'scale' : 'none')
+    session.io.out(`${service.Spec.Name}\n`)
+  })
 
   if (flags.detach === true) return
   await forEachItem([...changes], session, ([id, change]) => converge(session, id, options, change))
+  // People stop a service in order to copy its data.
+  const hint = 'see their state with `meshctl service ps`'
+  if (isStop) await waitUntilStopped(session, [...services.values()], flags, hint)
 }
+
+/** Sets or removes the label, and returns whether that was a change. */
+const setStopped = (session: Session, id: string, wanted: boolean): Promise<boolean> =>
+  retryOutOfSequence(async () => {
+    const { Version, Spec } = await findService(session, id)
+    if (isStopped(Spec.Labels) === wanted) return false
+    const spec = withStopped(Spec, wanted)
+    printWarnings(session, await session.client.updateService(id, Version.Index, { spec }))
+    return true
+  })
 
 /** Wakes the named services, and then waits for their tasks unless `--detach` is set. */
 export async function wakeServices(

@@ -101,6 +101,7 @@ function fromFault(fault: ClientFault): CommandError {
 
 function exitCodeOf({ status, code }: Extract<ClientFault, { kind: 'refused' }>): ExitCode {
   if (status === 404) return exitCodes.notFound
+  if (code === 'api/overtaken') return exitCodes.error
   // Swarm has other statuses for some conflicts, and the API keeps them.
   if (status === 409 || code === 'api/conflict' || code === 'api/out-of-sequence') {
     return exitCodes.conflict

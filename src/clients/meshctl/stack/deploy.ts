@@ -12,6 +12,7 @@ import {
   type DeployedState,
   type StackPlan,
 } from '../../compose/stack/plan.ts'
+import { describeDefaultRestart } from '../../compose/stack/default-restart.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import { lastDeployOf, withDeployNumber } from '#model/deploy-mark.ts'
@@ -22,12 +23,14 @@ import type { PinnedImage } from '../image/push.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
 import { waitOptions, withRouteCheck } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
+import { inStopOrder, waitForDependents } from '../service/stop-order.ts'
 import type { Session } from '../session/session.ts'
 import { withExposedPorts } from './exposed-ports.ts'
 import { findPortRisks } from './port-risks.ts'
 import { resolveImages } from './resolve-images.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
+import { drawTicket, redeemTicket } from './ticket.ts'
 import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
 import { withDeployNotes } from '#model/deploy-notes.ts'
@@ -46,6 +49,7 @@ export async function deployStack(
   const isDryRun = flags.isOn('dry-run') === true
 
   const { builds, mounts, ...loaded } = await loadStack(session, name, flags)
+  const ticket = isDryRun ? null : await drawTicket(session, loaded.name)
   if (name === undefined && !wait.isQuiet) {
     io.err(
       `The stack is named ${loaded.name}, as in Compose. To choose a name, add it to the command.\n`,
@@ -69,8 +73,6 @@ export async function deployStack(
     putData(session, loaded, { isDryRun: true }),
     client.call('GET /mesh/whoami'),
   ])
-  const members = services.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
-  const lastDeploy = lastDeployOf(members)
   const { stack: pinned, registryAuths } = await resolveImages(
     session,
     loaded,
@@ -100,22 +102,36 @@ export async function deployStack(
   const mountLines = [...mounts.lines, ...describeAnonymous(stack, services)]
   const shown = lines.length > 0 ? [...mountLines, ...lines] : ['no changes']
   if (isDryRun || !wait.isQuiet) io.out(`${shown.join('\n')}\n`)
+  const restartNote = describeDefaultRestart(plan.services)
+  if (restartNote !== null && !wait.isQuiet) io.out(`${restartNote}\n`)
   const risks = [...mounts.risks, ...(await findPortRisks(session, stack, plan, state))]
   const style = { listsOn: 'out', risks } as const
   if (!(await checkChange(session, proposalOf(plan, prunes), options, style))) return
 
+  // No older deploy can write from here on. What one has written until now is not in the plan.
+  const { Token: fence, IsContended } = await redeemTicket(session, ticket, stack)
+  const current = IsContended ? await readServices(session, loaded) : services
+  const known = IsContended ? await putData(session, loaded, { isDryRun: true }) : data
+  const members = current.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
+  const lastDeploy = lastDeployOf(members)
+
   createMissingFolders(mounts)
-  await prepare(session, plan, prunes)
+  await prepare(session, plan, { prunes, fence })
   const changed = stack.data.filter(({ kind, name }) =>
-    data.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
+    known.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
   )
   const stored = [
-    ...data.filter(({ outcome }) => outcome === 'unchanged'),
-    ...(await putData(session, { ...stack, data: changed }, { isDryRun: false })),
+    ...known.filter(({ outcome }) => outcome === 'unchanged'),
+    ...(await putData(session, { ...stack, data: changed }, { isDryRun: false, fence })),
   ]
 
   // The second plan has the ids of the versions that were just created.
-  const final = planDeployment(stack, { ...state, data: stored }, { prunes }, new Diagnostics())
+  const final = planDeployment(
+    stack,
+    { ...state, services: current, data: stored },
+    { prunes },
+    new Diagnostics(),
+  )
   const steps = final.services.map((it) => ({
     ...it,
     spec: withDeployNumber(
@@ -129,6 +145,7 @@ export async function deployStack(
     isDetached,
     isSwarmCompatible: stack.isSwarmCompatible,
     registryAuths,
+    fence,
   })
 
   // The nodes have found the images' `VOLUME`s only now.
@@ -198,9 +215,16 @@ async function warnOfLocalMounts(
  * Removes the plan's orphaned services if `prunes` is set, and creates its networks. The services
  * go first, because their ports may now belong to other services.
  */
-async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean): Promise<void> {
-  if (prunes) {
-    for (const { ID } of plan.orphans) await client.call('DELETE /services/{}', ID)
+async function prepare(
+  session: Session,
+  plan: StackPlan,
+  { prunes, fence }: { readonly prunes: boolean; readonly fence: string | undefined },
+): Promise<void> {
+  const { client, io } = session
+  const removed = prunes ? plan.orphans : []
+  for (const service of inStopOrder(removed)) {
+    await waitForDependents(session, service, removed)
+    await client.call('DELETE /services/{}', service.ID, { query: { fence } })
   }
   for (const { spec } of plan.networks) {
     if (spec === null) continue
@@ -220,7 +244,7 @@ async function prepare({ client, io }: Session, plan: StackPlan, prunes: boolean
 async function putData(
   { client, io }: Session,
   stack: Stack,
-  { isDryRun }: { readonly isDryRun: boolean },
+  { isDryRun, fence }: { readonly isDryRun: boolean; readonly fence?: string | undefined },
 ): Promise<DeployedData[]> {
   const skipServices = stack.services.map(({ spec }) => spec.Name)
   const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
@@ -232,6 +256,7 @@ async function putData(
     }
 
     const result = await client.call(`POST /mesh/${kind}s/put`, {
+      query: { fence },
       body: { Spec: spec, DryRun: isDryRun, SkipServices: skipServices },
     })
     const former =

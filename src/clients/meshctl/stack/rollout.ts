@@ -18,9 +18,11 @@ import {
 } from '../rollout/service-wait.ts'
 import { nullIfTransient, pollUntil, type WaitOptions } from '../rollout/wait.ts'
 import { printUrls } from '../output/service-urls.ts'
+import { maxStartWaitMs } from '../service/stop-order.ts'
 import type { Session } from '../session/session.ts'
 import { StackWaitView, type RolloutRow } from './rollout-view.ts'
 import { RestorePointWatch } from './restore-point-watch.ts'
+import { isOvertaken } from './ticket.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
 export interface RolloutOptions extends WaitOptions {
@@ -32,6 +34,8 @@ export interface RolloutOptions extends WaitOptions {
   readonly isSwarmCompatible: boolean
   /** The `X-Registry-Auth` value to submit with each service, by service name. */
   readonly registryAuths: ReadonlyMap<string, string | null>
+  /** The deploy's fencing token. */
+  readonly fence?: string | undefined
 }
 
 /**
@@ -73,12 +77,6 @@ function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] 
     return { ...step, dependencies }
   })
 }
-
-/**
- * Longest wait for a dependency with the condition `service_started`. Swarm ignores `depends_on`,
- * so a dependency that does not start must not block for long.
- */
-const maxStartWaitMs = 30_000
 
 interface Entry {
   readonly step: ServiceStep
@@ -197,6 +195,7 @@ class Rollout {
       await this.#readSubmitted(entry, release).catch(nullIfTransient)
       this.#noteWarnings(entry, result)
     } catch (error) {
+      if (isOvertaken(error)) throw error
       const { exitCode, text } = toCommandError(error)
       const what = `service ${entry.step.spec.Name}: ${text.what}`
       rejection = new CommandError(exitCode, { ...text, what })
@@ -264,7 +263,11 @@ class Rollout {
       return { Warnings: null }
     }
 
-    const request = { body: spec, registryAuth, query: { previewed: true } }
+    const request = {
+      body: spec,
+      registryAuth,
+      query: { previewed: true, fence: this.#options.fence },
+    }
     if (action === 'create') {
       try {
         const created = await client.call('POST /services/create', request)
@@ -272,7 +275,7 @@ class Rollout {
         return created
       } catch (error) {
         // An overlapping first deploy may have created the service. An update would run a job twice.
-        if (refusalOf(error)?.status !== 409 || isJob(spec.Mode)) throw error
+        if (refusalOf(error)?.status !== 409 || isOvertaken(error) || isJob(spec.Mode)) throw error
         const existing = await client.call('GET /services/{}', spec.Name).catch(nullIfNotFound)
         if (existing?.Spec.Labels?.[namespaceLabel] !== this.#stack) throw error
         entry.id = existing.ID

@@ -2,7 +2,7 @@
 import type { ApiTask } from '#model/responses/objects.ts'
 import { errorKeyOf, isRunning, routineWaitOf } from '../output/progress.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
-import { errorsOf, unmonitoredText } from '../rollout/convergence.ts'
+import { errorsOf, unmonitoredText, type ServiceChange } from '../rollout/convergence.ts'
 import type { ServiceState, ServiceWait } from '../rollout/service-wait.ts'
 
 /** One line for the user. */
@@ -25,13 +25,14 @@ export function statusOf(wait: ServiceWait): StatusLine {
       return { text: `timed out, ${failure.error.text.why}` }
     case 'tasks':
     case undefined:
-      return state === null ? { text: 'submitted' } : describeState(state)
+      return state === null ? { text: 'submitted' } : describeState(state, wait.goal.change)
   }
 }
 
 /** Describes the progress, with the first error of a task, or else with what a task waits for. */
-function describeState(state: ServiceState): StatusLine {
+function describeState(state: ServiceState, change: ServiceChange = 'update'): StatusLine {
   const { isDone, progress } = state.convergence
+  if (hasRunEarlier(state, change)) return { text: 'not run again; its last run succeeded' }
   const text = state.job === undefined ? describeTasks(state) : describeJob(state)
   if (state.job !== undefined && isDone) return { text }
 
@@ -40,6 +41,17 @@ function describeState(state: ServiceState): StatusLine {
   const [error] = [...errorsOf(failed), ...waits]
   if (!error) return { text }
   return { text: `${text}: ${error}`, key: failed[0] && `${text}: ${errorKeyOf(failed[0])}` }
+}
+
+/** Whether a job or a service has completed a run that the command did not start. */
+function hasRunEarlier(
+  { service, convergence, job }: ServiceState,
+  change: ServiceChange,
+): boolean {
+  if (job !== undefined) return job.run?.State === 'completed' && change === 'none'
+  const isOld = ({ SpecVersion }: ApiTask): boolean => SpecVersion.Index < service.SpecVersion.Index
+  const { hasCompleted = false, progress } = convergence
+  return hasCompleted && (change === 'none' || progress.tasks.every(isOld))
 }
 
 /**

@@ -1,6 +1,4 @@
 // `stack ls`, `ps`, `logs`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
-import { hasEnded } from '#model/task.ts'
-import { isTransient } from '../../api-client/client-error.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -10,11 +8,12 @@ import { isStopped } from '#model/labels/service-labels.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { defaultTimeoutMs, waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { listServices } from '../service/list.ts'
 import { showLogsOfAll, type LogSelection } from '../service/logs.ts'
 import { listServiceTasks } from '../service/service.ts'
 import { setServicesState } from '../service/start-stop.ts'
+import { inStopOrder, waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import type { TaskListingOptions } from '../output/task-listing.ts'
 import { forEachItem, type Session } from '../session/session.ts'
@@ -116,16 +115,15 @@ export async function removeStacks(
   stacks: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
-  const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutMs
+  // A malformed timeout must be reported before anything is removed.
+  waitOptions(flags)
   const services = await Promise.all(stacks.map((it) => session.client.services(filterFor(it))))
   const RemovedServices = services.flat().map(({ Spec }) => Spec.Name)
   if (!(await checkChange(session, { RemovedServices }, flags))) {
     return forEachItem(stacks, session, (stack) => printRemoval(session, stack))
   }
 
-  await forEachItem(stacks, session, (stack) =>
-    removeStack(session, stack, flags.detach === true ? null : timeoutMs),
-  )
+  await forEachItem(stacks, session, (stack) => removeStack(session, stack, flags))
 }
 
 /** Lists what `stack rm` would remove. */
@@ -140,22 +138,18 @@ async function printRemoval(session: Session, stack: string): Promise<void> {
   for (const name of names) session.io.out(`remove ${name}\n`)
 }
 
-async function removeStack(
-  session: Session,
-  stack: string,
-  timeoutMs: number | null,
-): Promise<void> {
+async function removeStack(session: Session, stack: string, flags: WaitFlags): Promise<void> {
   const { client, io } = session
   const services = await client.services(filterFor(stack))
 
   // The services go first, because they use the other objects.
-  for (const { ID, Spec } of services) {
-    await client.call('DELETE /services/{}', ID)
-    io.out(`removed service ${Spec.Name}\n`)
+  for (const service of inStopOrder(services)) {
+    await waitForDependents(session, service, services, flags)
+    await client.call('DELETE /services/{}', service.ID)
+    io.out(`removed service ${service.Spec.Name}\n`)
   }
-  if (timeoutMs !== null && services.length > 0) {
-    await waitForTasks(session, stack, services, timeoutMs)
-  }
+  const hint = `run \`meshctl stack rm ${stack}\` again to remove its networks, secrets and configs`
+  if (flags.detach !== true) await waitUntilStopped(session, services, flags, hint)
 
   // Listed only now, because a secret that was rotated during the wait has a new id.
   const others = await listOtherObjects(session, stack)
@@ -185,41 +179,4 @@ async function listOtherObjects({ client }: Session, stack: string) {
       remove: () => client.call('DELETE /networks/{}', Id),
     })),
   ]
-}
-
-const pollMs = 100
-
-/** Waits until the tasks have stopped, except on nodes that are down and cannot report it. */
-async function waitForTasks(
-  { client, io }: Session,
-  stack: string,
-  services: readonly ApiService[],
-  timeoutMs: number,
-): Promise<void> {
-  const service = services.map(({ ID }) => ID)
-  const deadlineMs = io.nowMs() + timeoutMs
-
-  for (;;) {
-    try {
-      const [tasks, nodes] = await Promise.all([
-        client.call('GET /tasks', { query: { filters: { service } } }),
-        client.call('GET /nodes'),
-      ])
-      const reporting = nodes.filter(({ Status }) => Status.State !== 'down').map(({ ID }) => ID)
-      const isStopping = tasks.some(
-        ({ NodeID = '', Status }) => reporting.includes(NodeID) && !hasEnded(Status.State),
-      )
-      if (!isStopping) return
-    } catch (error) {
-      if (!isTransient(error)) throw error
-    }
-
-    if (io.nowMs() >= deadlineMs) {
-      throw new CommandError(exitCodes.notConverged, {
-        what: `the tasks of stack ${stack} did not stop within ${timeoutMs / 1000} s`,
-        hint: `run \`meshctl stack rm ${stack}\` again to remove its networks, secrets and configs`,
-      })
-    }
-    await io.sleep(pollMs)
-  }
 }

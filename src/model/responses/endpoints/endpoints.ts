@@ -2,6 +2,7 @@ import type { AddressReport, AddressResult } from '../../addresses/report.ts'
 import type { ProgramProblems } from '../../backup/programs.ts'
 import type { CallRecord } from '../../calls/call-record.ts'
 import type { CertificateReport } from '../../certificates/certificate-report.ts'
+import type { FencingToken, StackTicket, TicketRedemption } from '../../cluster/stack-ticket.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
 import type { ApiSwarmHostFacts, OwnImportFacts } from '../../cluster/swarm-import.ts'
 import type { AuditEntry } from '../../cluster/user.ts'
@@ -113,20 +114,21 @@ export interface Endpoints extends DataEndpoints {
   'GET /services': { query: Filtered & { status?: Flag }; response: objects.ApiService[] }
   'POST /services/create': {
     /** `previewed`: the client has shown the warnings of `POST /mesh/access/validate`. */
-    query: { imported?: Flag; previewed?: Flag }
+    query: Fenced & { imported?: Flag; previewed?: Flag }
     body: ServiceSpec
     response: CreateResult & WriteResult
   }
   'GET /services/{}': { query: { insertDefaults?: Flag }; response: objects.ApiService }
-  'DELETE /services/{}': { response: null }
+  'DELETE /services/{}': { query: Fenced; response: null }
   'POST /services/{}/update': {
-    query: Versioned & {
-      imported?: Flag
-      previewed?: Flag
-      restart?: Flag
-      rollback?: 'previous'
-      registryAuthFrom?: string
-    }
+    query: Versioned &
+      Fenced & {
+        imported?: Flag
+        previewed?: Flag
+        restart?: Flag
+        rollback?: 'previous'
+        registryAuthFrom?: string
+      }
     body: ServiceSpec
     response: WriteResult
   }
@@ -144,6 +146,8 @@ export interface Endpoints extends DataEndpoints {
   /** Asks the leader to spread the tasks evenly. It returns at once. */
   'POST /services/{}/rebalance': { response: WriteResult }
   'GET /services/{}/logs': { query: LogOptions }
+  'GET /mesh/stacks/{}/ticket': { response: StackTicket }
+  'POST /mesh/stacks/{}/ticket': { body: TicketRedemption; response: FencingToken }
   'POST /mesh/services/validate': { body: requests.ServiceValidation; response: EmptyResult }
   'GET /tasks': { query: Filtered; response: objects.ApiTask[] }
   'GET /tasks/{}': { response: objects.ApiTask }
@@ -353,8 +357,11 @@ type DataEndpoints = Record<`GET /${DataKind}s`, { query: Filtered; response: ob
   Record<`POST /${DataKind}s/{}/update`, DataUpdate> &
   Record<
     `POST /mesh/${DataKind}s/put`,
-    { body: requests.PutData; response: extensions.PutDataResult }
+    { query: Fenced; body: requests.PutData; response: extensions.PutDataResult }
   >
+
+/** `fence`: the token of the deploy that a write is part of. */
+type Fenced = { fence?: string | undefined }
 
 type DataUpdate = { query: Versioned; body: DataSpec; response: WriteResult | null }
 /**

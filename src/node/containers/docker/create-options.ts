@@ -39,6 +39,9 @@ export function createOptions(
     Env: [...request.env, ...identity],
     Labels: { ...request.labels, ...labels },
     ...(request.stopSignal !== null && { StopSignal: request.stopSignal }),
+    ...(request.stopGraceMs !== undefined && {
+      StopTimeout: Math.ceil(request.stopGraceMs / 1000),
+    }),
     ...(settings.Hostname && { Hostname: settings.Hostname }),
     ...(settings.Dir && { WorkingDir: settings.Dir }),
     ...(settings.User && { User: settings.User }),

@@ -60,6 +60,7 @@ import {
 } from './interruption.ts'
 import { openDockerLog, readLastLine } from './log.ts'
 import { apiRequirements } from './min-api-version.ts'
+import { defaultStopGraceMs } from '#model/task-spec.ts'
 import { ResolvConfFiles, withEngineDns, withOverlayDns } from './resolv-conf.ts'
 import { ScopedNetworks } from './scoped-networks.ts'
 import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
@@ -320,10 +321,13 @@ export class DockerEngine implements ContainerEngine {
 
   async stop(
     id: string,
-    { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number },
+    options: { readonly signal: string | null; readonly graceMs: number | null },
   ): Promise<void> {
     const info = await this.#findOwned(id)
     if (info === null || !info.State.Running) return
+    const { StopTimeout = defaultStopGraceMs / 1000 } = info.Config as { StopTimeout?: number }
+    const { signal } = options
+    const graceMs = options.graceMs ?? StopTimeout * 1000
     if (signal === null) return this.#stopByDefault(id, graceMs)
     // Docker's stop endpoint takes no signal before API 1.42.
     await this.#kill(id, signal).catch((error: unknown) => {

@@ -1,4 +1,4 @@
-import type { ContainerSettings, Mount } from '#model/container-spec.ts'
+import { hasTmpfsOwner, type ContainerSettings, type Mount } from '#model/container-spec.ts'
 
 /** A container setting that an engine with an older API version silently ignores. */
 export interface ApiRequirement {
@@ -55,7 +55,7 @@ export function mountSettings(
   const Tmpfs: Record<string, string> = {}
   for (const mount of mounts) {
     const bind = apiMinor < createMountpointMinor ? legacyBind(mount) : null
-    const tmpfs = apiMinor < tmpfsOptionsMinor ? legacyTmpfs(mount) : null
+    const tmpfs = apiMinor < tmpfsOptionsMinor || hasTmpfsOwner(mount) ? legacyTmpfs(mount) : null
     const labelled = relabelled.includes(mount.Source ?? '') ? bindEntry(mount, 'Z') : null
     if (labelled !== null) Binds.push(labelled)
     else if (bind !== null) Binds.push(bind)
@@ -110,10 +110,13 @@ function bindEntry({ Source = '', Target, ReadOnly }: Mount, option = ''): strin
 const tmpfsFlags = ({ TmpfsOptions }: Mount): string[] =>
   (TmpfsOptions?.Options ?? []).map((option) => option.join('='))
 
-/** The value in `Tmpfs` for a mount with options. Null for those that newer engines refuse. */
+/** The options of a tmpfs that meshd passes on. No engine takes the owner in `Mounts`. */
+const knownTmpfsFlag = /^(?:exec|noexec|[ug]id=\d+)$/
+
+/** The value in `Tmpfs` for a mount with options. Null if one of them is not known. */
 function legacyTmpfs(mount: Mount): string | null {
   const flags = tmpfsFlags(mount)
-  if (flags.length === 0 || flags.some((flag) => flag !== 'exec' && flag !== 'noexec')) return null
+  if (flags.length === 0 || !flags.every((flag) => knownTmpfsFlag.test(flag))) return null
   const { SizeBytes, Mode } = mount.TmpfsOptions ?? {}
   if (mount.ReadOnly === true) flags.push('ro')
   if (SizeBytes) flags.push(`size=${SizeBytes}`)

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { arch, availableParallelism, homedir, totalmem } from 'node:os'
 import { formatHostPort } from '#mesh/base/host-port.ts'
+import { defaultStopGraceMs } from '#model/task-spec.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { HostModePort } from '#model/docker.ts'
@@ -150,13 +151,13 @@ export class ProcessEngine implements ContainerEngine {
 
   async stop(
     id: string,
-    { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number },
+    { signal, graceMs }: { readonly signal: string | null; readonly graceMs: number | null },
   ): Promise<void> {
     const container = this.#containers.get(id)
     const child = container?.child ?? null
     if (container === undefined || child === null) return
     const exited = once(container.ended.signal, 'abort')
-    const cancel = this.#deps.clock.after(graceMs, () => child.killGroup())
+    const cancel = this.#deps.clock.after(graceMs ?? defaultStopGraceMs, () => child.killGroup())
     child.signal(stopSignalNumber(signal))
     await exited
     cancel()

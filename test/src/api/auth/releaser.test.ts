@@ -237,6 +237,7 @@ test("no list has a neighbour's marker, and its objects look like missing object
     'GET /networks/{}?verbose=1': ['shop_admin_default'],
     'GET /distribution/{}/json': ['marker:1'],
     'POST /mesh/images/{}/ports': ['marker:1'],
+    'GET /mesh/stacks/{}/ticket': ['shop_admin'],
     'POST /services/{}/registry-auth': services,
     'GET /mesh/restore-points/{}': ['shop_admin', id],
     [`POST /services/{}/update?version=${version}`]: services,

@@ -23,7 +23,7 @@ describe('conversion', () => {
     })
   })
 
-  const extraKeys = `tmpfs: /run:size=1m,mode=1777,exec,uid=1
+  const extraKeys = `tmpfs: /run:size=1m,mode=1777,exec,nr_inodes=1
 shm_size: 1m
 security_opt: [no-new-privileges:true, seccomp=profile.json, apparmor=mine]
 devices: [/dev/fuse]
@@ -65,7 +65,7 @@ privileged: true`
     assertMessages(
       loaded.warnings(),
       /control its node with privileged mode/,
-      /^1\.yml:4: services\.a\.tmpfs: ignored: uid=1/,
+      /^1\.yml:4: services\.a\.tmpfs: ignored: nr_inodes=1/,
     )
   })
 

@@ -94,7 +94,10 @@ test('errors and a dry run change nothing', async () => {
   )
   const file = 'services: {a: {image: i, secrets: [p]}}\nsecrets: {p: {environment: P}}'
   const { out } = await deploy(server, file, ['--dry-run'], { env: { P: 'hidden' } })
-  assert.equal(out, 'create network s_default\ncreate secret s_p\ncreate service s_a\n')
+  assert.match(
+    out,
+    /^create network s_default\ncreate secret s_p\ncreate service s_a\n.*`restart: always`: s_a\n$/,
+  )
   assert.equal(server.mesh.view().catalog.index, index)
 })
 

@@ -202,6 +202,24 @@ test('a service that it needs stays awake with it, sleeps with it and wakes with
   assert.equal(cluster.running.length, 3)
 })
 
+for (const label of ['mesh.sleep.needs', 'meshd.stack.depends-on']) {
+  test(`a service that it names in ${label} falls asleep only after it has stopped`, () => {
+    const cluster = sleepy({ [label]: 'db' })
+    cluster.addService('db', {
+      Labels: { 'mesh.sleep': '20s' },
+      EndpointSpec: { Ports: [{ TargetPort: 5432, PublishedPort: 5432 }] },
+    })
+    cluster.converge()
+    const states = new Set<string>()
+    cluster.run(
+      40,
+      () =>
+        void states.add([...new Set(cluster.running.map((it) => it.serviceName))].sort().join()),
+    )
+    assert.deepEqual([...states], ['db,web', 'db', ''])
+  })
+}
+
 test('an update wakes it, and is rolled back if its tasks fail', () => {
   const cluster = sleepy()
   cluster.patchSpec('web', { UpdateConfig: { Parallelism: 1, FailureAction: 'rollback' } })

@@ -250,7 +250,7 @@ test('a new daemon adopts running containers and removes orphans', async () => {
   await fixture.assign('t1', { Status })
   assert.deepEqual(fixture.states, ['running'])
   assert.equal(fixture.task('t1')?.serving, true)
-  assert.deepEqual(engine.calls, ['stop c2 default 10000', 'remove c2'])
+  assert.deepEqual(engine.calls, ['stop c2 default default', 'remove c2'])
 })
 
 test('removes an orphan that the engine creates late for a previous daemon', async () => {
@@ -459,6 +459,8 @@ test('waits for an engine that is down at startup', async () => {
 test('an unhealthy container is drained and stopped, and its task fails', async () => {
   const fixture = await startAgent()
   await fixture.assign('t1')
+  fixture.engine.setHealth('c1', 'healthy')
+  await fixture.flush()
   fixture.engine.setHealth('c1', 'unhealthy')
   await fixture.flush()
   fixture.drains[0]?.resolve()

@@ -504,7 +504,10 @@ test('the error of an unhealthy task includes the output of its check', () => {
     toStarting,
     [{ kind: 'started', container: { ...up, health: 'starting' } }, ''],
     [inspected(unhealthy), 'starting~, stop'],
-    [{ kind: 'stopped', container: exited(143) }, 'failed (unhealthy container: no response)'],
+    [
+      { kind: 'stopped', container: exited(143) },
+      'failed (unhealthy container: no response (it was never healthy; a slow start needs a longer start_period))',
+    ],
   )
 })
 
@@ -522,7 +525,7 @@ test('the error of a task with secrets includes none of its output', () => {
     [inspected({ ...up, health: 'unhealthy', healthOutput: 'hunter2' }), 'starting~, stop'],
     [
       { kind: 'stopped', container: exited(143, 'hunter2') },
-      'failed (unhealthy container: see `docker inspect` on its node)',
+      'failed (unhealthy container: see `docker inspect` on its node (it was never healthy; a slow start needs a longer start_period))',
     ],
   )
 })

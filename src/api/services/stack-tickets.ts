@@ -1,0 +1,67 @@
+// Handlers for `/mesh/stacks/{name}/ticket`; see `model/cluster/stack-ticket.ts`.
+import * as z from 'zod'
+import { generateId } from '#mesh/base/ids.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { deleteChange, getBody, newObject, putChange } from '#model/catalog-object.ts'
+import { drawTicket, stackDeployKind } from '#model/cluster/stack-ticket.ts'
+import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
+import { notFound } from '../server/api-error.ts'
+import { decode, decodeBody } from '../server/decode.ts'
+import { overtaken } from '../server/deploy-fence.ts'
+import { releaserScopeOf } from '../server/releaser-scope.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+
+/** A stack's latest deploy is forgotten after this time, so that removed stacks leave nothing behind. */
+const keepMs = 7 * 24 * 3600_000
+const maxDeletions = 100
+
+const redemptionSchema = z.strictObject({
+  Ticket: z.int(),
+  Version: z.int(),
+  Digest: z.string().max(128),
+})
+
+/** `GET /mesh/stacks/{name}/ticket`. It stores nothing, so a deploy that fails early stops no other. */
+export const getTicket: ApiHandler<'GET /mesh/stacks/{}/ticket'> = async (context, request) => {
+  const { catalog } = await context.linearizableView()
+  sendJson(request, 200, drawTicket(catalog, stackOf(catalog, request), context.deps.clock.nowMs()))
+}
+
+/** `POST /mesh/stacks/{name}/ticket`: redeems a ticket, unless a later deploy of other content has. */
+export const redeemTicket: ApiHandler<'POST /mesh/stacks/{}/ticket'> = async (context, request) => {
+  context.requireManager()
+  const { Digest, ...drawn } = await decodeBody(request, redemptionSchema, 'ticket')
+  const response = await retryOnContention(context, async ({ catalog }) => {
+    const stack = stackOf(catalog, request)
+    const latest = getBody(catalog, stackDeployKind, stack)
+    const isSame = latest?.Digest === Digest
+    if (latest !== undefined && !isSame && drawn.Ticket < latest.Ticket) throw overtaken(stack)
+
+    // A ticket from the future must not outrank the deploys that begin from now on.
+    const nowMs = context.deps.clock.nowMs()
+    const next = drawTicket(catalog, stack, nowMs)
+    const Ticket = Math.max(Math.min(drawn.Ticket, next.Ticket), latest?.Ticket ?? 0)
+    const Token = isSame ? latest.Token : generateId(context.deps.random)
+
+    const object = newObject(stackDeployKind, stack, { Ticket, Digest, Token })
+    const change = putChange(object, catalog.get(stackDeployKind, stack)?.version)
+    await context.write([change, ...deleteExpired(catalog, stack, nowMs)])
+    return { Token, IsContended: next.Version !== drawn.Version }
+  })
+  sendJson(request, 200, response)
+}
+
+/** @throws ApiError 404 if the caller is a releaser of other stacks. */
+function stackOf(catalog: CatalogReader, { reference, caller }: RequestContext): string {
+  const stack = decode(z.string().max(200), reference, 'stack name')
+  const scope = releaserScopeOf(catalog, caller)
+  if (scope === null || scope.stacks.includes(stack)) return stack
+  throw notFound('stack', stack)
+}
+
+const deleteExpired = (catalog: CatalogReader, except: string, nowMs: number): Change[] =>
+  catalog
+    .list(stackDeployKind)
+    .filter(({ id, updatedAtMs }) => id !== except && nowMs - updatedAtMs > keepMs)
+    .slice(0, maxDeletions)
+    .map(({ kind, id, version }) => deleteChange(kind, id, version))

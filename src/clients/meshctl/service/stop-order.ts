@@ -1,0 +1,132 @@
+// Stops, removes and starts several services in the order of their `depends_on`.
+import { dependsOn, stopGroups } from '#model/dependencies.ts'
+import { listOf } from '#model/formats/words.ts'
+import { isJob } from '#model/jobs/job.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import { hasEnded } from '#model/task.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import { hasFailed } from '../output/progress.ts'
+import { defaultTimeoutMs, nullIfTransient, waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+
+type Service = Pick<ApiService, 'ID' | 'Spec'>
+
+const pollMs = 100
+
+/**
+ * Longest wait for a dependency to start. Swarm ignores `depends_on`, so a dependency that does not
+ * start must not block for long.
+ */
+export const maxStartWaitMs = 30_000
+
+/** Sorts services so that each comes before those that it depends on. */
+export const inStopOrder = <T extends Service>(services: readonly T[]): T[] =>
+  stopGroups(services, ({ Spec }) => Spec).flat()
+
+/**
+ * Looks up services by the names that a user gave, and returns the names in groups that stop one after
+ * the other. A name that is unknown or ambiguous has no service, and is left for its command to report.
+ */
+export async function findInStopOrder(
+  { client }: Session,
+  names: readonly string[],
+): Promise<{ readonly groups: string[][]; readonly services: ReadonlyMap<string, ApiService> }> {
+  const services = new Map<string, ApiService>()
+  for (const name of names) {
+    const service = await client.call('GET /services/{}', name).catch((error: unknown) => {
+      if (![400, 404].includes(refusalOf(error)?.status ?? 0)) throw error
+    })
+    if (service) services.set(name, service)
+  }
+  return { groups: stopGroups(names, (name) => services.get(name)?.Spec), services }
+}
+
+/**
+ * Waits until those of `stopping` have stopped that depend on `service`.
+ *
+ * @throws As `waitUntilStopped`.
+ */
+export function waitForDependents(
+  session: Session,
+  { Spec }: Service,
+  stopping: Iterable<Service>,
+  flags: WaitFlags = {},
+): Promise<void> {
+  // Only labels that were written by hand can form a cycle, whose members stop together.
+  const dependents = [...stopping].filter(
+    (it) => dependsOn(it.Spec, Spec) && !dependsOn(Spec, it.Spec),
+  )
+  const hint = `${Spec.Name} is left as it is, because they depend on it; run the command again`
+  return waitUntilStopped(session, dependents, flags, hint)
+}
+
+/**
+ * Waits until the tasks of services have ended, except on nodes that are down and cannot report it. The
+ * default timeout begins after their grace period.
+ *
+ * @throws CommandError (not converged) with `hint` at the timeout.
+ */
+export async function waitUntilStopped(
+  session: Session,
+  services: readonly Service[],
+  flags: WaitFlags,
+  hint: string,
+): Promise<void> {
+  if (services.length === 0) return
+  const { client } = session
+  const graceNs = services.map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.StopGracePeriod ?? 0)
+  const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutMs + Math.max(...graceNs) / 1e6
+
+  const hasStopped = await pollFor(session, timeoutMs, async () => {
+    const [tasks, nodes] = await Promise.all([
+      tasksOf(session, services),
+      client.call('GET /nodes'),
+    ])
+    const reporting = nodes.filter(({ Status }) => Status.State !== 'down').map(({ ID }) => ID)
+    return tasks.every(
+      ({ NodeID = '', Status }) => !reporting.includes(NodeID) || hasEnded(Status.State),
+    )
+  })
+  if (hasStopped) return
+
+  const names = listOf(services.map(({ Spec }) => Spec.Name))
+  const what = `the tasks of ${names} did not stop within ${timeoutMs / 1000} s`
+  throw new CommandError(exitCodes.notConverged, { what, hint })
+}
+
+/** Waits until services that were just started have a task that is ready or has ended, or for `maxStartWaitMs`. */
+export async function waitUntilStarted(
+  session: Session,
+  services: readonly Service[],
+): Promise<void> {
+  const awaited = services.filter(
+    ({ Spec }) => !isJob(Spec.Mode) && Spec.Mode?.Replicated?.Replicas !== 0,
+  )
+  if (awaited.length === 0) return
+  await pollFor(session, maxStartWaitMs, async () => {
+    const started = (await tasksOf(session, awaited)).filter(
+      (it) =>
+        it.DesiredState !== 'remove' &&
+        (['running', 'complete'].includes(it.Status.State) || hasFailed(it)),
+    )
+    return awaited.every(({ ID }) => started.some(({ ServiceID }) => ServiceID === ID))
+  })
+}
+
+const tasksOf = ({ client }: Session, services: readonly Service[]) =>
+  client.call('GET /tasks', { query: { filters: { service: services.map(({ ID }) => ID) } } })
+
+/** Polls until `isDone`, also through an outage of the cluster. Returns false at the timeout. */
+async function pollFor(
+  { io }: Session,
+  timeoutMs: number,
+  isDone: () => Promise<boolean>,
+): Promise<boolean> {
+  const deadlineMs = io.nowMs() + timeoutMs
+  while (!(await isDone().catch(nullIfTransient))) {
+    if (io.nowMs() >= deadlineMs) return false
+    await io.sleep(pollMs)
+  }
+  return true
+}

@@ -1,0 +1,120 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { MeshClient } from '#clients/api-client/mesh-client.ts'
+import { isOvertaken } from '#clients/meshctl/stack/ticket.ts'
+import { newObject } from '#model/catalog-object.ts'
+import { stackDeployKind, type StackTicket } from '#model/cluster/stack-ticket.ts'
+import { namespaceLabel, servicesOf } from '#model/service.ts'
+import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
+
+function clientOf({ socketPath }: ApiServer) {
+  const client = new MeshClient({ kind: 'unix', path: socketPath })
+  return {
+    client,
+    draw: () => client.call('GET /mesh/stacks/{}/ticket', 's'),
+    redeem: (ticket: StackTicket, Digest: string) =>
+      client.call('POST /mesh/stacks/{}/ticket', 's', { body: { ...ticket, Digest } }),
+    [Symbol.dispose]: () => client[Symbol.dispose](),
+  }
+}
+
+test('a deploy that began earlier cannot begin its changes after a later one', async () => {
+  await using server = await startApi()
+  using api = clientOf(server)
+  const later = await api.draw()
+  const earlier = { ...later, Ticket: later.Ticket - 1 }
+  const { Token, IsContended } = await api.redeem(later, 'new')
+  assert.equal(IsContended, false)
+  await assert.rejects(api.redeem(earlier, 'old'), isOvertaken)
+  assert.deepEqual(await api.redeem(earlier, 'new'), { Token, IsContended: true })
+})
+
+test('every write of an overtaken deploy is refused, and a write without a token is not', async () => {
+  await using server = await startApi()
+  using api = clientOf(server)
+  const { client } = api
+  const Labels = { [namespaceLabel]: 's' }
+  const body = { Name: 's_a', Labels, TaskTemplate: { ContainerSpec: { Image: 'i' } } }
+  const query = { fence: (await api.redeem(await api.draw(), 'old')).Token }
+  const { ID } = await client.call('POST /services/create', { body, query })
+  const version = (await client.call('GET /services/{}', ID)).Version.Index
+
+  await api.redeem(await api.draw(), 'new')
+  for (const write of [
+    () => client.call('POST /services/create', { body: { ...body, Name: 's_b' }, query }),
+    () => client.call('POST /services/{}/update', ID, { body, query: { ...query, version } }),
+    () =>
+      client.call('POST /mesh/secrets/put', {
+        body: { Spec: { Name: 'k', Labels, Data: 'YQ==' } },
+        query,
+      }),
+    () => client.call('DELETE /services/{}', ID, { query }),
+  ]) {
+    await assert.rejects(write, isOvertaken)
+  }
+  await client.call('DELETE /services/{}', ID)
+})
+
+test('a ticket from the future blocks no later deploy, and old deploys are forgotten', async () => {
+  await using server = await startApi()
+  using api = clientOf(server)
+  const object = newObject(stackDeployKind, 'gone', { Ticket: 1, Digest: '', Token: '' })
+  server.mesh.apply([{ kind: 'create', object }], 'request', 0)
+  await api.redeem({ Ticket: Number.MAX_SAFE_INTEGER, Version: 0 }, 'a')
+  await api.redeem(await api.draw(), 'b')
+  assert.deepEqual(
+    server.mesh
+      .view()
+      .catalog.list(stackDeployKind)
+      .map(({ id }) => id),
+    ['s'],
+  )
+})
+
+const file = `
+secrets: {key: {environment: KEY}}
+services:
+  db: {image: i, deploy: {labels: ['v=\${DB}']}}
+  web: {image: i, deploy: {labels: ['v=\${WEB}']}, secrets: [key], depends_on: {db: {condition: service_healthy}}}`
+
+const deploy = ({ socketPath }: ApiServer, [DB, WEB, KEY]: string) =>
+  meshctl(socketPath, ['stack', 'deploy', '-d', '-c', '-', 's'], {
+    input: file,
+    env: { DB, WEB, KEY },
+  })
+
+for (const [name, versions] of [
+  ['a new version', '333'],
+  ['another secret', '223'],
+  ['the version that still runs', '212'],
+] as const) {
+  test(`a deploy that waits for depends_on does not overwrite a later deploy of ${name}`, async () => {
+    await using server = await startApi()
+    await succeeded(deploy(server, '111'))
+
+    // The older deploy is held at its first poll after the update of the database.
+    const { mesh } = server
+    const deployed = () => servicesOf(mesh.view().catalog).map(({ labels }) => labels['v'])
+    const held = Promise.withResolvers<void>()
+    const released = Promise.withResolvers<void>()
+    const barrier = mesh.barrier.bind(mesh)
+    mesh.barrier = async () => {
+      if (deployed()[0] !== '2') return barrier()
+      mesh.barrier = barrier
+      held.resolve()
+      await released.promise
+    }
+    const older = deploy(server, '222')
+    await held.promise
+    await succeeded(deploy(server, versions))
+    released.resolve()
+
+    const { code, err } = await older
+    assert.equal(code, 1)
+    assert.match(err, /replaced by a later deploy/)
+    assert.doesNotMatch(err, /not found|stack rollback/)
+    assert.equal(deployed().join(''), versions.slice(0, 2))
+  })
+}
