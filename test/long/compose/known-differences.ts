@@ -1,0 +1,56 @@
+// The differences between Compose and meshd that remain.
+import assert from 'node:assert/strict'
+import type { Observations } from './project-runner.ts'
+
+/** By observation: the first cell of its row in the reference, Compose's result, and meshd's. */
+type KnownDifferences = Readonly<
+  Record<string, readonly [row: string, compose: string, meshd: string]>
+>
+
+/** Asserts that Compose's and meshd's observations differ in exactly the known ways. */
+export function assertDifferences(
+  [compose = {}, meshd = {}]: readonly Observations[],
+  known: KnownDifferences,
+): void {
+  const names = Object.keys({ ...compose, ...meshd }).filter((it) => compose[it] !== meshd[it])
+  const found = names.map((name) => [name, [compose[name] ?? '', meshd[name] ?? '']])
+  const expected = Object.entries(known).map(([name, [, ...sides]]) => [name, sides])
+  assert.deepEqual(Object.fromEntries(found), Object.fromEntries(expected))
+}
+
+const unchanged = 'An unchanged service has completed'
+const ended = 'An unchanged service has failed for good'
+const noPolicy = 'A service without `restart` crashes'
+const reboot = 'The machine reboots'
+const start = 'A stopped project starts'
+
+export const deployDifferences: KnownDifferences = {
+  'unchanged deploy: app': [unchanged, 'migrate 001', ''],
+  'unchanged deploy: seed': [unchanged, 'seed run', ''],
+  'changed deploy: seed': [unchanged, 'seed run', ''],
+  'changed deploy: app': [
+    'An awaited job runs',
+    'app TERM, db saved, app exit, migrate 001 002, app start',
+    'migrate 001 002, app TERM, db saved, app exit, app start',
+  ],
+}
+
+export const lifeDifferences: KnownDifferences = {
+  'start: app': [start, 'db start, migrate 001 002, app start', 'db start, app start'],
+  'second start: app': [start, 'db start, migrate 001 002, app start', 'db start, app start'],
+  'crash: worker': [noPolicy, 'worker crash', 'worker crash, worker start'],
+  'deploy after the crash: worker': [noPolicy, 'worker start', ''],
+  'deploy after the crash: seed': [unchanged, 'seed run', ''],
+  'deploy after the crash: never': [ended, 'never start', ''],
+  'deploy after the crash: twice': [ended, 'twice start', ''],
+  'deploy after the crash: result': [ended, 'success', 'failure'],
+  'second stop: never': [ended, 'never TERM, never exit', ''],
+  'second stop: twice': [ended, 'twice TERM, twice exit', ''],
+  'reboot: last write': [reboot, 'lost', 'saved'],
+  'reboot: twice': [reboot, 'twice TERM, twice exit', 'twice TERM, twice exit, twice start'],
+  'reboot: worker': [reboot, 'worker USR1, worker exit', 'worker USR1, worker exit, worker start'],
+  'removal: twice': [reboot, '', 'twice TERM, twice exit'],
+  'removal: worker': [reboot, '', 'worker USR1, worker exit'],
+}
+
+export const keyDifferences: KnownDifferences = {}
