@@ -82,8 +82,9 @@ export function findReturnObstacle(
 ): string | null {
   for (const service of services) {
     const result = returnToRestorePoint(point, service, context)
-    if (result?.kind === 'refused')
+    if (result?.kind === 'refused') {
       return `${service.name} cannot be rolled back: ${result.problem}`
+    }
   }
   return null
 }

@@ -22,7 +22,7 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { withoutServiceAuth } from '../services/registry-auth.ts'
 import { renderSpec } from '../services/render-service.ts'
 import { nameOfNode } from '../volumes/lookup.ts'
-import { beginForDeploy, store } from './begin.ts'
+import { beginForDeploy, store } from '../services/begin-restore-point.ts'
 
 const names = z.array(z.string()).max(1000)
 const beginSchema = z.object({
@@ -108,8 +108,9 @@ function isVisible(catalog: CatalogReader, { reference, caller }: RequestContext
 
 function findRestorePoint(catalog: CatalogReader, request: RequestContext): RestorePoint {
   const point = restorePointOf(catalog, request.reference)
-  if (point === undefined || !isVisible(catalog, request))
+  if (point === undefined || !isVisible(catalog, request)) {
     throw missing(`${request.reference} has no restore point`)
+  }
   return point
 }
 
@@ -127,8 +128,9 @@ function checkReleaser(
   for (const service of services) {
     const { Spec } = service.body
     const [field] = changedFixedFields(Spec, specAtRestorePoint(point, service) ?? Spec)
-    if (field)
+    if (field) {
       throw releaserRefusal(`roll back ${service.name}`, `that would change ${field}`, hint)
+    }
   }
 
   const released = scope.services

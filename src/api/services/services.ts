@@ -54,7 +54,7 @@ import { specOfUpdate } from './update-spec.ts'
 import { volumeWarnings } from './volume-warnings.ts'
 import { writeInTurn } from './write-turns.ts'
 import { stableVersionWarnings } from '../traffic/canary-changes.ts'
-import { beginForService } from '../restore-points/begin.ts'
+import { beginForService } from './begin-restore-point.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 

@@ -82,8 +82,9 @@ export function reconcileSlot(
       const isHomeDrained = Boolean(task.body.KeptVolumes?.length) && mustLeaveNode(changeSet, task)
       const isReplaced = mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs })
       const isNeeded = task.state === 'running' && awaitsCopy(changeSet, slot.successor)
-      if (mustStop || isHomeDrained || (isReplaced && !isNeeded))
+      if (mustStop || isHomeDrained || (isReplaced && !isNeeded)) {
         stopOutgoing(changeSet, slot, task)
+      }
     }
   } else if (outgoing.length === 0) {
     const isUpdate = isUpdating(service) && awaitsFirstAttempt(slot.tasks, service)

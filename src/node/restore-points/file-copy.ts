@@ -2,10 +2,10 @@
 import { realpath, stat } from 'node:fs/promises'
 import { syncFileSystem } from '../copy/programs.ts'
 import { copyKeptFile, fileInCopy } from '../volumes/kept-folders.ts'
-import { VolumeCopy } from './volume-copy.ts'
+import { FolderCopy } from './folder-copy.ts'
 
-/** A `VolumeCopy` whose `live` path is a file. Its copies are folders with that one file. */
-export class FileCopy extends VolumeCopy {
+/** A `FolderCopy` whose `live` path is a file. Its copies are folders with that one file. */
+export class FileCopy extends FolderCopy {
   override liveBytes(): Promise<number> {
     return stat(this.live).then(({ size }) => size)
   }

@@ -8,7 +8,7 @@ import { deadline } from '#platform/runtime/deadline.ts'
 import type { VolumeEngine } from '../backup/run/volume-engine.ts'
 import type { VolumeUser } from '../containers/engine-volumes.ts'
 import { copyFault, runCopyProgram, usableBytes } from '../copy/programs.ts'
-import type { VolumeCopy } from './volume-copy.ts'
+import type { FolderCopy } from './folder-copy.ts'
 
 /** A volume of a restore point on this node. */
 export interface LocalCopy {
@@ -17,7 +17,7 @@ export interface LocalCopy {
   /** What `EngineVolumes.usersOf` needs to find its containers. */
   readonly sources: readonly string[]
   readonly directory: string
-  readonly copy: VolumeCopy
+  readonly copy: FolderCopy
 }
 
 /** What the steps of a restore point use. `signal` aborts when the leader ends the phase. */

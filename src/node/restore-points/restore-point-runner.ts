@@ -33,7 +33,7 @@ import {
   type LocalCopy,
 } from './make-copies.ts'
 import { VisitWatch } from './visit-watch.ts'
-import { copyRootOf, VolumeCopy } from './volume-copy.ts'
+import { copyRootOf, FolderCopy } from './folder-copy.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { containsPath } from '#model/formats/posix-path.ts'
 import { FileCopy } from './file-copy.ts'
@@ -84,8 +84,9 @@ export class RestorePointRunner implements AsyncDisposable {
   /** Rules out an undo of a task's stack, before a command or a forwarded port reaches that task. */
   async noteVisit(taskId: string): Promise<void> {
     const visited = this.#stackOfTask(taskId)
-    for (const { stack, watch } of this.#watches.values())
+    for (const { stack, watch } of this.#watches.values()) {
       if (stack === visited) await watch.noteVisit()
+    }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -151,8 +152,9 @@ export class RestorePointRunner implements AsyncDisposable {
 
     const report = (result: Report): void => {
       if (signal.aborted) return
-      if (result.error)
+      if (result.error) {
         log.warn({ phase, reason: result.error }, 'a step of a restore point has failed')
+      }
       node.publish(`restore-point/${Id}`, toJson({ step, ...result }))
     }
     const names = this.#ownVolumesOf(point).map(({ Name }) => Name)
@@ -188,8 +190,9 @@ export class RestorePointRunner implements AsyncDisposable {
       await forAll(copies, ({ copy }) => copy.prepareInstall(Id, context.signal))
     } else if (copies.length > 0) {
       const areIntact = await Promise.all(copies.map(({ copy }) => copy.isIntact()))
-      if (areIntact.includes(false))
+      if (areIntact.includes(false)) {
         return report({ error: 'its first copy was lost', isInterrupted: true })
+      }
       await finishCopies(copies, Id, context)
     }
     report((await visits) ? { isVisited: true } : {})
@@ -269,7 +272,7 @@ export class RestorePointRunner implements AsyncDisposable {
     if (fault !== null) throw copyFault(fault.text)
 
     const Copy =
-      folder !== undefined && (await pathKindOf(folder)) === 'file' ? FileCopy : VolumeCopy
+      folder !== undefined && (await pathKindOf(folder)) === 'file' ? FileCopy : FolderCopy
     const copy = new Copy(paths, folder ?? paths.data, clock)
     return { id: ID, sources: [Name, folder ?? []].flat(), directory: paths.directory, copy }
   }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { removeTree } from '#node/copy/programs.ts'
 import { FileCopy } from '#node/restore-points/file-copy.ts'
-import { copyRootOf, VolumeCopy } from '#node/restore-points/volume-copy.ts'
+import { copyRootOf, FolderCopy } from '#node/restore-points/folder-copy.ts'
 import { volumePaths } from '#node/volumes/volume-files.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
@@ -22,7 +22,7 @@ for (const kind of ['volume', 'folder']) {
     shellIn(live, 'echo good >rows; mkdir uploads; echo 1 >uploads/a')
 
     // Each step has an object of its own, as after a restart of the daemon.
-    const copy = () => new VolumeCopy(paths, live, systemClock)
+    const copy = () => new FolderCopy(paths, live, systemClock)
     await copy().update(signal)
     changeTree(live)
     await (

@@ -55,8 +55,9 @@ export async function rollBackWithData(
   const wait = waitOptions(flags)
   const point = await readRestorePoint(session, owner)
   const isInProgress = point?.SetAside !== undefined && point.Phase !== 'restored'
-  if (point === null || (point.Phase !== 'ready' && !isInProgress))
+  if (point === null || (point.Phase !== 'ready' && !isInProgress)) {
     throw noRestorePoint(title, point)
+  }
 
   if (!isInProgress) {
     if (!(await confirmPlan(session, subject, point, flags))) return
@@ -90,12 +91,14 @@ async function confirmPlan(
     `return ${volumes} to the restore point ${describeAge(point)}`,
     '  every write since then is taken out, and set aside for seven days',
   ]
-  if (flags.dryRun === true || flags.yes !== true || !waitOptions(flags).isQuiet)
+  if (flags.dryRun === true || flags.yes !== true || !waitOptions(flags).isQuiet) {
     io.out(`${lines.join('\n')}\n`)
+  }
   for (const text of describeOmitted(point)) io.err(`warning: ${text}; that data stays as it is\n`)
 
-  if (!(await checkChange(session, { Services: point.Specs }, flags, { listsOn: 'out' })))
+  if (!(await checkChange(session, { Services: point.Specs }, flags, { listsOn: 'out' }))) {
     return false
+  }
   if (flags.yes !== true) await confirm(session, 'Roll back the code and the data?')
   return true
 }
@@ -117,8 +120,9 @@ async function waitForData(
   if (point?.Phase === 'restored') return point
 
   const why = point?.Obstacle ? describeObstacle(point.Obstacle) : ''
-  if (isOver())
+  if (isOver()) {
     throw new CommandError(exitCodes.error, { what: `${title} was not rolled back`, why })
+  }
   throw new CommandError(hasEnded ? exitCodes.notConverged : exitCodes.interrupted, {
     what: `stopped waiting; the rollback of ${title} continues in the background`,
     why,

@@ -35,8 +35,9 @@ export function advanceRestorePoints(changeSet: ChangeSet): void {
     const reviewed = reviewUndoWindow(new OwnerPass(changeSet, owner, point))
     const pass = new OwnerPass(changeSet, owner, reviewed)
     if (isBeingMade(point)) changeSet.replaceRestorePoint(owner, advanceMaking(pass))
-    else
+    else {
       changeSet.replaceRestorePoint(owner, isRollingBack(point) ? advanceRollback(pass) : reviewed)
+    }
   }
   releaseVolumes(changeSet)
 }

@@ -33,8 +33,9 @@ const maxRepeats = 2
 export function advanceMaking(pass: OwnerPass): RestorePoint | null {
   const { changeSet, point } = pass
   const moved = point.Volumes.find((volume) => !isInPlace(changeSet, volume))
-  if (moved !== undefined)
+  if (moved !== undefined) {
     return skip(pass, { Reason: `volume ${moved.Name} was moved or restored` })
+  }
 
   if (point.Phase === 'copying') return afterCopying(pass)
   if (point.Phase === 'finishing') return afterFinishing(pass)
@@ -124,8 +125,9 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
   for (const home of homesOf(point)) {
     const { error: Err, isInterrupted } = pass.reportOf(home) ?? {}
     if (isInterrupted && mayRepeat) return repeat(pass)
-    if (Err !== undefined)
+    if (Err !== undefined) {
       return skip(pass, { Reason: `${pass.nameOf(home)} has not finished it`, Err })
+    }
   }
 
   // Each node of an undo window must watch its tasks before the window counts.

@@ -53,8 +53,9 @@ function findObstacle(pass: OwnerPass): RestorePointObstacle | null {
   for (const volume of point.Volumes) {
     const { ID, Name, Home } = volume
     const isMoving = changeSet.volumes.get(ID)?.body.Transfer !== undefined
-    if (isMoving || !isInPlace(changeSet, volume))
+    if (isMoving || !isInPlace(changeSet, volume)) {
       return { Reason: `volume ${Name} is being moved or restored` }
+    }
 
     const Err = pass.reportOf(Home)?.error
     if (Err !== undefined) return { Reason: `${pass.nameOf(Home)} cannot restore its data`, Err }
@@ -81,8 +82,9 @@ function stopTasks(
     .filter((service) => isReplacedByRollback(changeSet, point, service))
     .filter((service) => isBackendStopped || !isBackend(changeSet, point, service))
     .flatMap(({ id }) => changeSet.tasksOf(id))
-  for (const task of tasks)
+  for (const task of tasks) {
     if (task.isRunnable && !task.hasEnded) stopTask(changeSet, task, 'volume-moved')
+  }
   return tasks.every(({ node, hasEnded }) => node === null || hasEnded || pass.isDown(node))
 }
 

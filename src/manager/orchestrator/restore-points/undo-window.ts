@@ -97,8 +97,9 @@ function findWayIn(pass: OwnerPass, sites: readonly string[]): string | undefine
     if (direct !== undefined) return `clients can reach ${name} through ${direct.address}`
     const isReachable = (task: TaskView): boolean =>
       mayRun(task) && !(isSite && staysWithheld(task))
-    if (own.length > 0 && changeSet.tasksOf(id).some(isReachable))
+    if (own.length > 0 && changeSet.tasksOf(id).some(isReachable)) {
       return `${name} has served clients`
+    }
   }
   return undefined
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { beginForDeploy, beginForService, store } from '#api/restore-points/begin.ts'
+import { beginForDeploy, beginForService, store } from '#api/services/begin-restore-point.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { beginRollback } from '#model/data-rollback.ts'
 import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
@@ -288,8 +288,9 @@ test('after a reboot of a home the copies begin again, and the new version waits
     shop.wait(20_000)
     assert.deepEqual(shop.started, ['db db'])
 
-    for (const phase of ['copying', 'finishing', 'preparing', 'installing'] as const)
+    for (const phase of ['copying', 'finishing', 'preparing', 'installing'] as const) {
       shop.finish(phase)
+    }
     assert.deepEqual(shop.started, ['db db', 'web db'])
   }
 })

@@ -33,7 +33,7 @@ import {
 import { mountsOfSlots } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
 import { conflict } from '../server/api-error.ts'
-import { isUnproven } from '../services/rollback-target.ts'
+import { isUnproven } from './rollback-target.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { usedRoutePorts } from '#model/cluster/edge.ts'
 
@@ -183,8 +183,9 @@ function planRestorePoint(
       }
     }
   }
-  if (copied.size + omitted.size === 0 || nodesOlderThan(catalog, firstRelease).length > 0)
+  if (copied.size + omitted.size === 0 || nodesOlderThan(catalog, firstRelease).length > 0) {
     return null
+  }
 
   const Volumes = [...copied.values()].filter(({ Name }) => !omitted.has(Name))
   const Specs = Object.fromEntries(services.map(({ id, body }) => [id, body.Spec]))
@@ -214,16 +215,18 @@ function findReasonToOmit(
 ): string | null {
   const { catalog, observed } = context.view
   if (mount.isExcluded) return 'a label excludes it from backups'
-  if (mount.class === 'shared' || (volume && isOnSharedStorage(volume.body)))
+  if (mount.class === 'shared' || (volume && isOnSharedStorage(volume.body))) {
     return 'it is on shared storage'
+  }
   if (mount.class !== 'kept' || mount.isPerSlot) return 'each replica or node has data of its own'
   if (!volume?.home) return 'it has no home yet'
 
   const home = nodeById(catalog, volume.home)
   if (isNodeLost(context.view, volume.home)) return `${home?.name ?? 'its home'} is down`
   if (home?.runtime !== 'docker') return 'its home has no container engine'
-  if ((volume.body.Transfer ?? volume.body.Setup) !== undefined)
+  if ((volume.body.Transfer ?? volume.body.Setup) !== undefined) {
     return 'it is being moved or restored'
+  }
   const bytes = observed.volumes.get(volume.home)?.get(volume.name)?.sizeBytes ?? 0
   if (bytes > maxCopiedBytes) return `it has more than ${maxCopiedBytes / 1024 ** 3} GiB`
 

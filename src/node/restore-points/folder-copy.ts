@@ -44,7 +44,7 @@ const readJson = async (path: string): Promise<unknown> =>
 const readBootId = (): Promise<string> => readFile('/proc/sys/kernel/random/boot_id', 'utf8')
 
 /** The files of one volume's copy. Its methods throw the errors of `src/node/copy` and of the file system. */
-export class VolumeCopy {
+export class FolderCopy {
   readonly #paths: VolumePaths
   /** The folder that tasks write to. */
   readonly live: string
@@ -149,8 +149,9 @@ export class VolumeCopy {
 
     // The marker names the folder that had the data, and an empty folder in its place would be a fault.
     const marker = await readMarkerFile(this.#paths)
-    if (marker !== null)
+    if (marker !== null) {
       await writeMarkerFile(this.#paths, { ...marker, folder: undefined, parts: undefined })
+    }
     await this.#writeState({ installedFor: id })
   }
 
