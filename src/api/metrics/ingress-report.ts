@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import type { IngressPort } from '#model/observed.ts'
 import type { ApiIngressPort, IngressReport } from '#model/responses/extensions.ts'
+import { remedySchema } from '#wire/remedy-schema.ts'
 import { ingressErrorsSchema } from '#wire/ingress-counts.ts'
 
 /** The JSON in which a node reports its published ports to a manager. */
@@ -19,6 +20,7 @@ export const ingressReportSchema: z.ZodType<IngressReport> = z.object({
       Bound: z.boolean(),
       Tasks: z.int(),
       Warnings: z.array(z.string()),
+      Remedy: remedySchema,
     }),
   ),
 })

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
-import { toIngressReport } from '#api/metrics/ingress-report.ts'
+import { ingressReportSchema, toIngressReport } from '#api/metrics/ingress-report.ts'
 import { closedPortReasons, listIngressPorts } from '#node/ingress-control/port-status.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import { showNodeError, showPortWarnings } from '#model/node-errors.ts'
@@ -17,7 +17,8 @@ function warningsOf(state: BindState): string {
   const service = { serviceId: 's', serviceName: 'web', options: defaultIngressOptions }
   const listeners = [{ protocol, port, ...service, endpoints }]
   const table = { version: 1, self, listeners, peers: [], localTasks: [] }
-  const [report] = toIngressReport(listIngressPorts({ table, bindStates: [state] })).Ports
+  const sent = toIngressReport(listIngressPorts({ table, bindStates: [state] }))
+  const [report] = ingressReportSchema.parse(sent).Ports
   assert.equal(report?.Bound, false)
   return showPortWarnings(report)
 }
