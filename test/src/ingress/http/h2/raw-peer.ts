@@ -111,8 +111,9 @@ export class RawHttp2Peer {
   /** Waits for the response or the reset of a stream, and returns the status or `reset CODE`. */
   outcome(streamId: number): Promise<string> {
     const find = (): string => {
+      const ofStream = this.frames.filter((each) => each.streamId === streamId)
       const first =
-        this.frames.find((each) => each.streamId === streamId) ?? assert.fail('no frame')
+        ofStream.find(({ type }) => type !== frameTypes.windowUpdate) ?? assert.fail('no frame')
       if (first.type === frameTypes.rstStream) return `reset ${first.payload.readUInt32BE()}`
       fields.begin(65_536)
       assert.ok(new HpackDecoder().decode(first.payload, 0, first.payload.length, fields))
