@@ -26,6 +26,7 @@ export const promises: Readonly<Record<string, string>> = {
   'an overload ends by itself': 'a cluster that was starved of CPU time becomes quiet',
   'the loss of a node': 'the tasks of a lost node are rescheduled',
   'a volume has a home and one writer': 'a task starts on its own data',
+  'a folder is kept as a volume is': 'a folder has one writer, keeps its task, and returns',
   'the upgrade of a cluster': 'is upgraded node by node without a failed request',
   'machines are added and removed from a laptop':
     'node add and its undo finish after an interruption at any step',

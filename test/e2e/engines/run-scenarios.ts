@@ -7,6 +7,7 @@ import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { containerScenarios } from './container-scenarios.ts'
 import { dockerCliScenarios } from './docker-cli-scenarios.ts'
 import { execScenarios } from './exec-scenarios.ts'
+import { folderScenario } from './folder-scenarios.ts'
 import { imageScenarios } from './image-scenarios.ts'
 import { logScenarios } from './log-scenarios.ts'
 import { moveOutageScenario, moveScenarios } from './move-scenarios.ts'
@@ -85,7 +86,7 @@ const engineSuite: ScenarioSuite = {
     ...moveScenarios,
     ...volumeScenarios,
   ],
-  exclusive: [moveOutageScenario, ...nodeScenarios],
+  exclusive: [moveOutageScenario, folderScenario, ...nodeScenarios],
 }
 
 /** Registers the scenarios for services, containers and nodes. */

@@ -120,7 +120,10 @@ test('a new target says what it pauses and omits, and backs up without a request
   assert.match(await failureOf('backup', 'target', 'add', 'offsite', s3.address), /cannot use/)
   const output = await ctl('backup', 'target', 'add', 'offsite', s3.address, '--secret=keys')
   password = /^Password: (\S+)$/m.exec(output)?.[1] ?? assert.fail(output)
-  assert.match(output, /Paused .*\n {2}db\n[^]*Not backed up:\n {2}db +\/tmp +it is on shared storage/)
+  assert.match(
+    output,
+    /Paused .*\n {2}db\n[^]*Not backed up:\n {2}db +\/tmp +it is on shared storage/,
+  )
   await ctl('service', 'update', '--label-add=mesh.backup.exclude=/host', 'db')
   assert.match(await failureOf('secret', 'rm', 'keys'), /in use by backup target offsite/)
   const before = await tasks()

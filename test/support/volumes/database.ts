@@ -1,4 +1,4 @@
-// A PostgreSQL service with a plain named volume, and the checks that its data is safe.
+// A PostgreSQL service with a plain named volume or a folder, and the checks that its data is safe.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { closeSync, constants, mkdirSync, openSync, readSync, writeFileSync } from 'node:fs'
@@ -32,7 +32,7 @@ fi
 exec postgres -h '*' -k /tmp -c wal_level=minimal -c max_wal_senders=0 -c max_wal_size=128MB
 `
 
-/** The service `NAME` with the volume `NAME_data`, which names no node. */
+/** The service `NAME` with the volume `NAME_data` or with a folder, which names no node. */
 export class Database implements Disposable {
   readonly name: string
   readonly volume: string
@@ -45,10 +45,10 @@ export class Database implements Disposable {
   #batches = 0
   #ledgers = 0
 
-  private constructor(fixture: EngineFixture, name: string, port: number) {
+  private constructor(fixture: EngineFixture, name: string, port: number, folder?: string) {
     this.#fixture = fixture
     this.name = name
-    this.volume = `${name}_data`
+    this.volume = folder ?? `${name}_data`
     this.port = port
     const dir = join(fixture.dir, `${name}-observer`)
     mkdirSync(dir)
@@ -56,7 +56,7 @@ export class Database implements Disposable {
     execFileSync('mkfifo', [join(dir, 'events')])
     this.#fifo = openSync(join(dir, 'events'), constants.O_RDWR | constants.O_NONBLOCK)
     this.containerArguments = [
-      `--mount=type=volume,src=${this.volume},dst=${postgresDataDir}`,
+      `--mount=type=${folder ? 'bind' : 'volume'},src=${this.volume},dst=${postgresDataDir}`,
       // A writable bind mount would change where and how the task is replaced.
       `--mount=type=bind,src=${dir},dst=/observer,readonly`,
       '--stop-signal=SIGINT',
@@ -65,9 +65,14 @@ export class Database implements Disposable {
   }
 
   /** Imports the image into all engines, and creates the service. */
-  static async start(fixture: EngineFixture, name: string, port: number): Promise<Database> {
+  static async start(
+    fixture: EngineFixture,
+    name: string,
+    port: number,
+    folder?: string,
+  ): Promise<Database> {
     await importImage(fixture, name, postgresImage(observedEntrypoint, { programs: ['flock'] }))
-    const database = new Database(fixture, name, port)
+    const database = new Database(fixture, name, port, folder)
     await database.createService()
     return database
   }
