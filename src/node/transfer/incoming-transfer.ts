@@ -25,7 +25,7 @@ import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { openPipe } from '../streams/pipe.ts'
-import { createFolderDirectory } from '../volumes/kept-folders.ts'
+import { copyWithoutData, createFolderDirectory } from '../volumes/kept-folders.ts'
 import {
   isRealFolder,
   readMarker,
@@ -325,6 +325,9 @@ export class IncomingTransfer {
       }
 
       if (source.Kind === 'node') throw copyFault('a restore cannot read the live copy')
+      if (source.Kind === 'empty' && isKeptFolder(volume.name)) {
+        await copyWithoutData(volume.name, paths.incoming)
+      }
       if (source.Kind === 'copy') await this.#fillFromCopy(part, source, onProgress)
       if (source.Kind === 'backup') {
         const idRange = idRangeOf(this.#dataRoot)

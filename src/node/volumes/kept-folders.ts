@@ -11,6 +11,7 @@ import {
   readFile,
   realpath,
   stat,
+  writeFile,
 } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
@@ -62,6 +63,15 @@ export async function requireOutsideEngine(dataRoot: string, folder: string): Pr
 
 /** Returns the path of a kept file in a copy of it. Every copy is a folder, as that of a volume is. */
 export const fileInCopy = (copy: string, file: string): string => join(copy, basename(file))
+
+/** Makes an empty folder a copy of a kept folder or file without its data, but with its owner and mode. */
+export async function copyWithoutData(path: string, copy: string): Promise<void> {
+  const stats = await stat(path)
+  const target = stats.isFile() ? fileInCopy(copy, path) : copy
+  if (stats.isFile()) await writeFile(target, '')
+  await chown(target, stats.uid, stats.gid)
+  await chmod(target, stats.mode)
+}
 
 /**
  * Copies the content, the owner and the mode of a file. An existing file keeps its inode, which its

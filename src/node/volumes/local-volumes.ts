@@ -188,8 +188,9 @@ export class DiskVolumes implements LocalVolumes {
     let { parts } = file
     for (const path of mounted) {
       const identity = await identifyData(path, parts?.[path])
-      if (identity !== undefined && identity !== parts?.[path])
+      if (identity !== undefined && identity !== parts?.[path]) {
         parts = { ...parts, [path]: identity }
+      }
     }
 
     if (folder === file.folder && parts === file.parts && file.isUnconfirmed !== true) return

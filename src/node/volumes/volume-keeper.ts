@@ -10,7 +10,7 @@ import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { namedRemedy } from '#model/remedies.ts'
-import { serviceById } from '#model/service.ts'
+import { serviceById, serviceByName } from '#model/service.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { explainForeignWriter, isNewToVolume } from '#model/volumes/foreign-writers.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
@@ -314,11 +314,9 @@ export class VolumeKeeper implements TaskVolumes {
     try {
       let record = await volumes.look(name, (isKeptFolder(name) ? named : surveyed)[0]?.body.Device)
       if (own !== undefined && own.body.Transfer === undefined) {
-        // A folder outlives the engine's data root, and with it its marker.
-        const hasLostMarker = isKeptFolder(name) && record.hasData && record.marker === undefined
-        const needsSetup =
-          own.body.Setup !== undefined || (hasLostMarker && !isOnSharedStorage(own.body))
-        if (needsSetup) record = await this.#setUp(own, record, mount)
+        if (own.body.Setup !== undefined || this.#hasLostMarker(own, record)) {
+          record = await this.#setUp(own, record, mount)
+        }
         record = await this.#confirm(own, record)
         // No event tells that a disk has been mounted.
         if (record.isOtherFolder === true) this.#looksLeft.set(name, 1)
@@ -337,6 +335,17 @@ export class VolumeKeeper implements TaskVolumes {
       this.#errors.set(name, error)
       return { error }
     }
+  }
+
+  /**
+   * Whether a folder that a service uses has outlived its marker, as after the engine's data root was
+   * cleared. The marker of an unused folder may be missing because of `volume rm`.
+   */
+  #hasLostMarker({ name, body }: VolumeView, { hasData, marker }: VolumeRecord): boolean {
+    if (!isKeptFolder(name) || !hasData || marker !== undefined || isOnSharedStorage(body)) {
+      return false
+    }
+    return body.Services.some((service) => serviceByName(this.#deps.catalog(), service))
   }
 
   async #setUp(volume: VolumeView, found: VolumeRecord, mount?: Mount): Promise<VolumeRecord> {

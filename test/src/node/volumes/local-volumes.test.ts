@@ -16,6 +16,7 @@ import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { createVolume } from '#model/volumes/volume.ts'
 import type { EngineVolume } from '#node/containers/engine-volumes.ts'
+import { copyKeptFile, copyWithoutData, fileInCopy } from '#node/volumes/kept-folders.ts'
 import { DiskVolumes } from '#node/volumes/local-volumes.ts'
 import { isOnSharedFileSystem } from '#node/volumes/mount-table.ts'
 import { VolumeKeeper } from '#node/volumes/volume-keeper.ts'
@@ -197,8 +198,26 @@ test('a quiet node inspects no more folders for having many', async () => {
   await clock.run(1000)
 
   const looked: string[] = []
-  volumes.look = (name) => (looked.push(name), Promise.resolve(volumes.recordOf(name)))
+  volumes.look = (name) => {
+    looked.push(name)
+    return Promise.resolve(volumes.recordOf(name))
+  }
   await clock.run(300_000)
   keeper.close()
   assert.deepEqual([looked.length, new Set(looked).size], [50, 50])
+})
+
+test('a kept file keeps its inode and mode, and a link in a copy does not replace it', async (context) => {
+  const { root } = await setUp(context, null)
+  const file = join(root, 'app.db')
+  const copy = join(root, 'copy')
+  await writeFile(file, 'rows', { mode: 0o640 })
+  const before = await stat(file)
+  await mkdir(copy)
+  await copyWithoutData(file, copy)
+  await copyKeptFile(fileInCopy(copy, file), file)
+  assert.partialDeepStrictEqual(await stat(file), { ino: before.ino, mode: before.mode, size: 0 })
+
+  await symlink(file, join(copy, 'link'))
+  await assert.rejects(copyKeptFile(join(copy, 'link'), file), /is not a file/)
 })
