@@ -388,7 +388,7 @@ export async function chooseBackup(
       `no manager has a record of backup ${backup.ID}, so its time and content are as its node stated them`,
     )
   }
-  if (owner.id !== null && repository.Volume?.ID !== owner.id) {
+  if (owner.id !== null && !repository.Mount && repository.Volume?.ID !== owner.id) {
     warnings.push(`the backup is that of an earlier volume ${owner.name}, which was removed`)
   }
 

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
 import {
   createService,
@@ -55,7 +56,9 @@ export const folderScenario: Scenario = {
     await ok(first, 'volume', 'restore', '--yes', folder)
     assert.deepEqual(readdirSync(folder), ['orders'])
     assert.equal(readFileSync(join(folder, 'orders'), 'utf8'), 'order\n')
-    assert.match(await ok(first, 'volume', 'inspect', folder), /"Kind": "set-aside"/)
+    await waitFor('the replaced files are listed', async () =>
+      (await ok(first, 'volume', 'inspect', folder)).includes('"Kind": "set-aside"'),
+    )
 
     await update('--constraint-rm=node.hostname==n3', '--constraint-add=node.hostname!=n3')
     await waitForPs(fixture, 'shop', new RegExp(`volume ${folder} is on n3`))
