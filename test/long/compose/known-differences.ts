@@ -53,4 +53,23 @@ export const lifeDifferences: KnownDifferences = {
   'removal: worker': [reboot, '', 'worker USR1, worker exit'],
 }
 
-export const keyDifferences: KnownDifferences = {}
+export const keyDifferences: KnownDifferences = {
+  'default variables': [
+    'The environment',
+    'HOME HOSTNAME PATH',
+    'HOME HOSTNAME MESH_NODE MESH_SERVICE MESH_SLOT MESH_TASK PATH',
+  ],
+  'variable that is a template': ['A variable is a valid Go template', '{{"a"}}', 'a'],
+  'default log': ['No `logging`', '{json-file map[]}', '{json-file map[max-file:5 max-size:20m]}'],
+  'name of a container': ['A name such as `shop-web-1`', 'ok', 'no'],
+  'addresses of a scaled service': ['The name of a scaled service', '2', '1'],
+  'name server': ['The first name server', '1', '0'],
+  stop_grace_period: ['`stop_grace_period: 1500ms`', '1', '2'],
+  'mode of a secret from a file': ['A secret without `mode` or `gid`', '0:0 644', '0:0 444'],
+  'secret with an owner': [
+    'A secret without `mode` or `gid`',
+    '1000:1001 400 inline',
+    '1000:0 400 inline',
+  ],
+  mem_reservation: ['`mem_reservation`', '33554432', '0'],
+}
