@@ -3,7 +3,6 @@
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
-import type { ServiceStep } from './plan.ts'
 import type { StackService } from './stack.ts'
 
 const namesNoPolicy = ({ spec, written }: StackService): boolean =>
@@ -32,7 +31,9 @@ export function withDefaultRestart(service: StackService, current?: ServiceSpec)
 }
 
 /** Returns the note about the new services that end for good if they exit with 0, or null. */
-export function describeDefaultRestart(steps: readonly ServiceStep[]): string | null {
+export function describeDefaultRestart(
+  steps: readonly (StackService & { readonly action: string })[],
+): string | null {
   const names = steps
     .filter((it) => it.action === 'create' && namesNoPolicy(it))
     .filter(({ spec }) => spec.TaskTemplate.RestartPolicy?.Condition === 'on-failure')

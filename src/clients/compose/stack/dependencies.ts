@@ -1,12 +1,25 @@
 // What follows from `depends_on` besides the order of a deploy: the order of a stop, and the jobs that run again.
 import { dependsOnLabel, withDependencies } from '#model/dependencies.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import type { SpecChange } from '#model/spec-changes.ts'
-import type { ServiceStep } from './plan.ts'
-import type { StackService } from './stack.ts'
+
+/** What these rules read of a stack's service. */
+interface DependentService {
+  readonly spec: ServiceSpec
+  readonly dependencies: readonly { readonly service: string }[]
+}
+
+/** What these rules read of a plan's step. */
+interface PlannedRun {
+  readonly spec: ServiceSpec
+  readonly isAwaited: boolean
+  readonly action: 'create' | 'update' | 'rerun' | 'keep'
+  readonly changes: readonly SpecChange[]
+}
 
 /** Returns for each service's name the services that it depends on, directly or not. */
-function reachedBy(services: readonly StackService[]): Map<string, ReadonlySet<string>> {
+function reachedBy(services: readonly DependentService[]): Map<string, ReadonlySet<string>> {
   const reached = new Map<string, ReadonlySet<string>>()
   // Each service comes after its dependencies.
   for (const { spec, dependencies } of services) {
@@ -17,7 +30,7 @@ function reachedBy(services: readonly StackService[]): Map<string, ReadonlySet<s
 }
 
 /** Labels each service with what it depends on, so that a stop needs no files. */
-export function withStopOrder(services: readonly StackService[]): StackService[] {
+export function withStopOrder<T extends DependentService>(services: readonly T[]): T[] {
   const reached = reachedBy(services)
   return services.map((it) => ({
     ...it,
@@ -34,10 +47,10 @@ export const isStopOrder = ({ field }: SpecChange): boolean => field === `Labels
  *
  * @param services - The services of the steps, with the dependencies of their files.
  */
-export function withJobReruns(
-  steps: readonly ServiceStep[],
-  services: readonly StackService[],
-): ServiceStep[] {
+export function withJobReruns<T extends PlannedRun>(
+  steps: readonly T[],
+  services: readonly DependentService[],
+): T[] {
   const reached = reachedBy(services)
   const changed = steps
     .filter(
