@@ -426,7 +426,7 @@ async function startTasks(context: AfterDataPlane) {
   tables.start()
 
   const sessionTasks = () => context.usage.reporter.sessionTasks.values()
-  const backups = startBackups({ ...parts, docker, agent, sessionTasks })
+  const backups = startBackups({ ...parts, docker, agent, sessionTasks, blobs: images.blobs })
   scope.use(shutdown.withDeadline('backups', backups))
   scope.use(
     shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),

@@ -10,6 +10,8 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { saveImages } from '#node/backup/image-backups.ts'
+import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, throughManagers, toRepository } from '#node/backup/repository.ts'
@@ -37,6 +39,7 @@ export interface StartBackupsOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
+  readonly blobs: ClusterBlobs
   readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls' | 'volumes' | 'refreshVolume'>
   /** Lists the ids of the tasks that have an open command or forwarded port. */
   readonly sessionTasks: () => Iterable<string>
@@ -89,6 +92,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
           takeSnapshot(catalog(), { clusterId, takenAtMs: clock.nowMs() }, productVersion),
         ),
       check: (content) => void decodeSnapshot(content),
+      saveImages: (restic, backup) => saveImages(restic, options.blobs, backup),
     },
   })
   scope.use(runner)

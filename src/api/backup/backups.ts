@@ -1,6 +1,6 @@
 // Handlers for `/mesh/backups`.
 import { excludedMountsOf, skippedMountsOf } from '#manager/backup/planning/gaps.ts'
-import { obstacleOf, withRequest } from '#manager/backup/planning/plan.ts'
+import { obstacleOf, withBackupRequest, withRequest } from '#manager/backup/planning/plan.ts'
 import { backupReportsOf, reportOf } from '#manager/backup/planning/status.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
@@ -8,7 +8,11 @@ import {
   putRepository,
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
-import { stateRepositoryName, type BackupAction } from '#model/backup/repository.ts'
+import {
+  stateRepositoryName,
+  type BackupAction,
+  type BackupRepository,
+} from '#model/backup/repository.ts'
 import { withAcceptedSize } from '#model/backup/size-check.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
@@ -149,12 +153,11 @@ export async function requestRun(
       action === 'backup' && volume === null && chosen.some((it) => it.target === target)
     const affected = all.filter(({ subject }) => chosen.includes(subject) || isState(subject))
     const ready = affected.filter(({ report }) => report.Obstacle === undefined)
-    const changes = ready.flatMap(({ subject }) =>
-      putRepository(
-        subject,
-        withRequest(acceptsSize ? withAcceptedSize(subject.body) : subject.body, action),
-      ),
-    )
+    const requested = (body: BackupRepository): BackupRepository =>
+      action === 'backup'
+        ? withBackupRequest(body)
+        : withRequest(acceptsSize ? withAcceptedSize(body) : body, action)
+    const changes = ready.flatMap(({ subject }) => putRepository(subject, requested(subject.body)))
     if (changes.length > 0) await context.write(changes)
     return affected.map(({ report }) => report)
   })

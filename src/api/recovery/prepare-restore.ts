@@ -1,9 +1,15 @@
 // Turns the copies that were chosen for the volumes of one task into a plan, and into their new bodies.
 import { generateId } from '#mesh/base/ids.ts'
+import { changedImagesOf, imagesOfBackup, type ChangedImage } from '#model/backup/image-sets.ts'
+import { hasFolder, repositoriesOf } from '#model/backup/repository.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { VolumeRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
+import type {
+  ChosenBackup,
+  VolumeRestorePlan,
+  VolumeRestoreRequest,
+} from '#model/responses/recovery.ts'
 import { tasksOfService } from '#model/task.ts'
 import { adviseMove } from '#model/volumes/advice.ts'
 import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
@@ -77,9 +83,12 @@ export function prepareRestore(
   if (node !== null && node.id !== home) warnings.push(...warnOfOtherMember(view, scope, node))
   if (node !== null) warnings.push(...folderWarnings(view, scope, node, IsCopied, wanted.Empty))
 
+  const Backups = sources.flatMap((it) => (it.kind === 'backup' ? it.backup : []))
+  const ChangedImages = scope.isRenamed ? [] : changedImagesSince(view, Backups)
   const Now = formatRfc3339(clock.nowMs())
   const plan = {
-    Backups: sources.flatMap((it) => (it.kind === 'backup' ? it.backup : [])),
+    Backups,
+    ...(ChangedImages.length > 0 && { ChangedImages }),
     Copies: sources.flatMap((it) =>
       it.kind === 'copy' ? { ...it.copy, Volume: it.owner.name } : [],
     ),
@@ -253,4 +262,19 @@ function folderWarnings(
     if (deviceAtHome(observed, volume) === undefined) return []
     return `volume ${name} had mount options that no service names, so it becomes a plain volume; for a folder, first create it with o=bind on ${node.name}`
   })
+}
+
+/** Lists the services that ran another image when these backups were taken. */
+function changedImagesSince(
+  { catalog }: ClusterView,
+  chosen: readonly ChosenBackup[],
+): ChangedImage[] {
+  const images = chosen.flatMap(({ Target, Repository, Snapshot }) => {
+    const repository = repositoriesOf(catalog).find(
+      (it) => it.Target === Target && hasFolder(it, Repository),
+    )
+    const backup = repository?.Backups.find(({ ID }) => Snapshot.startsWith(ID))
+    return repository && backup ? Object.entries(imagesOfBackup(repository, backup)) : []
+  })
+  return changedImagesOf(catalog, Object.fromEntries(images))
 }

@@ -1,8 +1,12 @@
 // `POST /mesh/recovery`: gives a new cluster the state of a lost one, from a backup target.
 import * as z from 'zod'
 import { nodeId } from '#mesh/base/ids.ts'
-import { causeOf, isFault, quote } from '#mesh/base/mesh-error.ts'
+import { causeOf, describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
+import type { RepositoryAccess } from '#model/backup/access.ts'
+import { imagesFolder } from '#model/backup/image-snapshots.ts'
+import { blobsOf } from '#model/images/image.ts'
+import { restoreImages } from '#node/backup/image-backups.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
 import { stateRepositoryName } from '#model/backup/repository.ts'
 import { unlistedBackups } from '#model/backup/retention.ts'
@@ -16,7 +20,12 @@ import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
 import { isInterruption } from '#node/backup/run/repeat.ts'
 import { findNode } from '../cluster/nodes.ts'
 import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
-import { decodeSnapshot, maxSnapshotBytes, stateFileName } from '../cluster/snapshot-file.ts'
+import {
+  decodeSnapshot,
+  maxSnapshotBytes,
+  stateFileName,
+  type ClusterSnapshot,
+} from '../cluster/snapshot-file.ts'
 import { requireManagersOf, writeBatches } from '../cluster/snapshot.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { ApiError, badRequest, missing, unavailable } from '../server/api-error.ts'
@@ -25,6 +34,7 @@ import { sendJson } from '../server/request-context.ts'
 import { lostMountsOf, withAwaitedMounts, withStoppedServices } from './awaited-mounts.ts'
 import { matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
 import {
+  bodiesOf,
   formerNodesOf,
   hasState,
   lostVolumesOf,
@@ -48,6 +58,7 @@ const requestSchema = z.strictObject({
 })
 
 const readTimeoutMs = 600_000
+const imagesTimeoutMs = 3_600_000
 
 /**
  * Restores a lost cluster's state from a backup target, or only responds with the plan until the
@@ -58,7 +69,7 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   context.requireManager()
   const wanted = await decodeBody(request, requestSchema, 'request')
 
-  const { reached, backup, file, Warnings } = await readState(
+  const { reached, accessTo, backup, file, Warnings } = await readState(
     context,
     await context.linearizableView(),
     wanted,
@@ -92,6 +103,8 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   if (wanted.Confirmed !== undefined) {
     const write = (plan: (view: ClusterView) => Parameters<typeof splitIntoBatches>[0]) =>
       retryOnContention(context, (now) => writeBatches(context, splitIntoBatches(plan(now))))
+    // Before the services, whose tasks would fail without their images.
+    Warnings.push(...(await recoverImages(context, snapshot, accessTo(imagesFolder), backup.AtMs)))
     if (!isWritten) {
       await write(({ catalog }) => planLabels(catalog, formerNodesOf(catalog, snapshot)))
       const options = { clusterId: node.clusterId, nowMs: clock.nowMs() }
@@ -144,6 +157,31 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   })
 }
 
+/** Restores the blobs of the snapshot's pushed images. Returns a warning if that fails, because the data must not wait. */
+async function recoverImages(
+  { deps }: ApiContext,
+  snapshot: ClusterSnapshot,
+  access: RepositoryAccess,
+  stateAtMs: number,
+): Promise<string[]> {
+  const wanted = blobsOf(bodiesOf(snapshot, 'image'))
+  using limit = deadline(deps.clock, imagesTimeoutMs)
+  try {
+    await restoreImages(
+      deps.openRepository(access, limit.signal),
+      deps.blobs.store,
+      wanted,
+      stateAtMs,
+    )
+    return []
+  } catch (error) {
+    if (isFault(error, 'backup/no-repository')) return []
+    return [
+      `the pushed images cannot be read: ${quote(describeFault(error))}; repeat this command to try again`,
+    ]
+  }
+}
+
 async function readState(context: ApiContext, view: ClusterView, wanted: RecoveryRequest) {
   const { Address, Password, Credentials: credentials, Confirmed, At } = wanted
   const address = parseTargetAddress(Address)
@@ -157,14 +195,15 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
       }),
       ...(address.kind === 'sftp' && { HostKeys: (await scanHostKeys(address)).join('\n') }),
     }
-    const access = {
+    const accessTo = (folder: string): RepositoryAccess => ({
       ...place,
-      Repository: stateRepositoryName,
-      Password: repositoryPassword(Password, stateRepositoryName),
+      Repository: folder,
+      Password: repositoryPassword(Password, folder),
       ...(credentials !== undefined && {
         Credentials: Buffer.from(credentials).toString('base64'),
       }),
-    }
+    })
+    const access = accessTo(stateRepositoryName)
 
     using limit = deadline(context.deps.clock, readTimeoutMs)
     const restic = context.deps.openRepository(access, limit.signal)
@@ -188,6 +227,7 @@ async function readState(context: ApiContext, view: ClusterView, wanted: Recover
     const reached: ReachedTarget = { ...place, Password, credentials }
     return {
       reached,
+      accessTo,
       backup,
       Warnings,
       file: await restic.readFile(backup.ID, stateFileName, maxSnapshotBytes),

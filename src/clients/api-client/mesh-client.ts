@@ -43,7 +43,7 @@ const timeoutsMs: { readonly [Name in EndpointName]?: number } = {
   'POST /mesh/backups/restore': 900_000,
   'POST /mesh/volumes/{}/restore': 900_000,
   'POST /mesh/volumes/{}/failover': 900_000,
-  'POST /mesh/recovery': 900_000,
+  'POST /mesh/recovery': 4_500_000,
 }
 
 type SwarmSpec = ApiSwarm['Spec']

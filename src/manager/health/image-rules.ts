@@ -48,7 +48,7 @@ function lossOf(lost: readonly ApiImage[]): Finding {
   return {
     severity: services.length > 0 ? 'error' : 'warning',
     what: `${holders} has all layers of ${listOf(lost.map(imageTitle))}${effect}`,
-    hint: `${restart}push again with \`meshctl image push\` or \`meshctl stack deploy --build\`; backups hold no images`,
+    hint: `${restart}push again with \`meshctl image push\` or \`meshctl stack deploy --build\``,
   }
 }
 

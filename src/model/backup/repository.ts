@@ -85,7 +85,14 @@ export interface Backup {
   readonly ShrunkFromBytes?: number
   /** It was the last large backup before a shrunken one. Retention spares it until an operator accepts the change. */
   readonly IsSpared?: true
+  /** A person or a deploy asked for it, so it stays for some days whatever follows. */
+  readonly IsRequested?: true
+  /** The key of its images in `BackupRepository.ImageSets`. */
+  readonly ImageSet?: string
 }
+
+/** The images of services, by the services' names. */
+export type ImageSet = Readonly<Record<string, string>>
 
 /** Whether a backup has lost most of its size. It is neither good nor verified; see `size-check.ts`. */
 export const isShrunken = (backup?: Backup): boolean => backup?.ShrunkFromBytes !== undefined
@@ -152,6 +159,8 @@ export interface BackupRun {
     readonly IsWaking?: true
   }
   readonly Checks?: readonly TrialCheck[]
+  /** The images that ran when a backup began. */
+  readonly Images?: ImageSet
 }
 
 /** The `mesh.backup.verify` of one service, with the parts of its spec that a worker may lack. */
@@ -250,6 +259,10 @@ export interface BackupRepository {
   readonly Labels?: Readonly<Record<string, string>>
   /** The backups, the last one taken first. Only the leader adds one, and at most one for each run. */
   readonly Backups: readonly Backup[]
+  /** The images of the backups. Many backups have the same; see `image-sets.ts`. */
+  readonly ImageSets?: Readonly<Record<string, ImageSet>>
+  /** The next backup is one that a person or a deploy has asked for. */
+  readonly IsNextRequested?: true
   /** The folders to which a lost cluster may have added backups that are not listed. The next backup lists those. */
   readonly RecoveredFolders?: readonly string[]
   /** With `Mount`: the ids of the services that a recovery has stopped until the mount is restored. */

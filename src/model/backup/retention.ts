@@ -220,5 +220,27 @@ export function expiredBackups(
       for (const [newest] of [...periods.values()].slice(0, count)) kept.add(newest)
     }
   }
+  for (const backup of sparedRequests(added, counted, policy)) kept.add(backup)
   return counted.filter((backup) => !kept.has(backup) && !backup.IsSpared)
+}
+
+const requestedLifeMs = 7 * dayMs
+/** Most requested backups that are spared. Bounded, because a script may ask for one every minute. */
+const maxSparedRequests = 200
+
+/**
+ * Returns the backups that somebody has asked for within seven days, because damage is often noticed
+ * some releases later. A policy with nothing but `last` asks for no more than that number.
+ *
+ * @param earlier - Newest first.
+ */
+function sparedRequests(
+  added: Backup,
+  earlier: readonly Backup[],
+  { last: _, ...periods }: KeepPolicy,
+): Backup[] {
+  if (!Object.values(periods).some((count) => count > 0)) return []
+  return earlier
+    .filter(({ IsRequested, AtMs }) => IsRequested && added.AtMs - AtMs < requestedLifeMs)
+    .slice(0, maxSparedRequests)
 }

@@ -107,8 +107,12 @@ export const reduceAccess = (object: StoredObject, { worker }: Viewer): StoredOb
  * it.
  */
 export function reduceRepository(object: StoredObject, viewer: Viewer): StoredObject | undefined {
-  const { Run, Restore } = typedBody('backup-repository', object)
-  return (Run ?? Restore)?.Node === viewer.worker ? object : undefined
+  const { Run, ImageSets: _sets, ...repository } = typedBody('backup-repository', object)
+  if ((Run ?? repository.Restore)?.Node !== viewer.worker) return undefined
+  if (Run === undefined) return withBody(object, repository)
+  // The images are also those of services on other nodes.
+  const { Images: _images, ...run } = Run
+  return withBody(object, { ...repository, Run: run })
 }
 
 /**

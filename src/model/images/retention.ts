@@ -1,12 +1,14 @@
 // Decides which images and blobs the managers keep. An image stays while a tag, a current or previous spec,
-// or a task that has not ended names it.
+// a task that has not ended or a backup names it.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { imagesOfBackup } from '../backup/image-sets.ts'
+import { repositoriesOf } from '../backup/repository.ts'
 import { deleteChange, typedBody, updateChange } from '../catalog-object.ts'
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import { normalizeImage } from '../formats/image-reference.ts'
 import { servicesOf, type ServiceView } from '../service.ts'
 import { tasksOf } from '../task.ts'
-import { findPushedImage } from './image.ts'
+import { findPushedImage, imagesOf, type PushedImage } from './image.ts'
 
 const hourMs = 3_600_000
 const unusedImageMs = 7 * 24 * hourMs
@@ -48,6 +50,18 @@ export function imageUsersOf(
   return users
 }
 
+/** Lists the images that a service needs, or that ran when one of the listed backups was taken. Backups hold these. */
+export function neededImagesOf(catalog: CatalogReader): PushedImage[] {
+  const ofBackups = repositoriesOf(catalog).flatMap((repository) =>
+    repository.Backups.flatMap((backup) => Object.values(imagesOfBackup(repository, backup))),
+  )
+  const digests = new Set([
+    ...imageUsersOf(catalog).keys(),
+    ...[...new Set(ofBackups)].map((reference) => findPushedImage(catalog, reference)?.Digest),
+  ])
+  return imagesOf(catalog).filter(({ Digest }) => digests.has(Digest))
+}
+
 /** Lists the services that name a tag without a digest, so that their next tasks follow the tag. */
 export const unpinnedUsersOf = (catalog: CatalogReader, tag: string): ServiceView[] =>
   servicesOf(catalog).flatMap(
@@ -65,7 +79,7 @@ export function planImageCollection(
 ): Change[] {
   if (catalog.list('image').length === 0) return []
   const tagged = catalog.list('image-tag').map((tag) => typedBody('image-tag', tag).Digest)
-  const needed = new Set([...tagged, ...imageUsersOf(catalog).keys()])
+  const needed = new Set([...tagged, ...neededImagesOf(catalog).map(({ Digest }) => Digest)])
   const keepMs = isShortOfSpace ? shortenedMs : unusedImageMs
   const changes = catalog.list('image').flatMap((object): Change[] => {
     const { kind, id, version } = object

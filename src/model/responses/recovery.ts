@@ -1,4 +1,5 @@
 // The requests and responses of restores, failovers and the recovery of a cluster.
+import type { ChangedImage } from '../backup/image-sets.ts'
 import type { VolumeCopy } from '../volumes/copies.ts'
 
 /** One backup that was chosen for one volume. Times are RFC 3339. */
@@ -67,6 +68,8 @@ export interface VolumeRestorePlan {
   readonly NodeID: string
   /** The name of the current home, or its id if it was removed. Empty if the volume is new. */
   readonly Home: string
+  /** The services whose image has changed since the backups were taken. Absent if there are none. */
+  readonly ChangedImages?: readonly ChangedImage[]
   /** The services that will be restarted. */
   readonly Services: readonly string[]
   readonly Warnings: readonly string[]

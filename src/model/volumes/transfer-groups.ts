@@ -1,4 +1,5 @@
 // Which volumes move together, and how their transfer begins and ends.
+import { isStopped } from '../labels/service-labels.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
 import type { Remedy } from '../remedies.ts'
@@ -124,7 +125,10 @@ export function startTransfer(
   fields: Pick<Transfer, 'Id' | 'To' | 'Cause' | 'StartedAt' | 'MaxBytes'>,
   sourceOf: (volume: VolumeView) => TransferSource = () => ({ Kind: 'node' }),
 ): [VolumeView, Volume][] {
-  const specs = new Map(users.map(({ service: { template } }) => [template.image, template]))
+  // A missing image stops a transfer only to spare a task that can run where it is.
+  const isRelocating = fields.Cause !== 'failover' && volumes.some(({ home }) => home !== fields.To)
+  const spared = isRelocating ? users.filter(({ service }) => !isStopped(service.labels)) : []
+  const specs = new Map(spared.map(({ service: { template } }) => [template.image, template]))
   const Images = [...specs.values()].map(({ image, registryAuth }) => ({
     Image: image,
     ...(registryAuth !== null && { RegistryAuth: registryAuth }),

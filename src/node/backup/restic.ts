@@ -48,6 +48,8 @@ export interface ResticSource {
    */
   readonly paths: readonly string[]
   readonly cwd: string
+  /** The names or patterns of files to leave out. */
+  readonly excludes?: readonly string[]
   /** The tags of the snapshot. They must have no commas. */
   readonly tags?: readonly string[]
   /** The time of the snapshot, which is cut to whole seconds. Default: now. */
@@ -254,9 +256,15 @@ export class Restic {
 
   /** Takes a snapshot. */
   backup(source: ResticSource): Promise<ResticSummary> {
-    const { timeMs, isForced, paths, cwd } = source
+    const { timeMs, isForced, paths, cwd, excludes = [] } = source
     const time = timeMs === undefined ? [] : [`--time=${formatTime(timeMs)}`]
-    const args = [...time, ...(isForced ? ['--force'] : []), '--', ...paths]
+    const args = [
+      ...time,
+      ...excludes.map((it) => `--exclude=${it}`),
+      ...(isForced ? ['--force'] : []),
+      '--',
+      ...paths,
+    ]
     const files = { access: 'read', read: paths.map((path) => resolve(cwd, path)) } as const
     return this.#withIndex(() => this.#backup(args, source, { cwd, files }))
   }
@@ -312,6 +320,16 @@ export class Restic {
   async restore(id: string, target: string, isResumed = false): Promise<void> {
     const args = ['restore', id, '--no-lock', '--verify', '--target', target]
     if (isResumed) args.push('--overwrite=always', '--delete')
+    await this.#restore(args, target)
+  }
+
+  /** Like `restore`, for only the files with these names, and without reading them back. */
+  async restoreNames(id: string, target: string, names: readonly string[]): Promise<void> {
+    const includes = names.map((name) => `--include=${name}`)
+    await this.#restore(['restore', id, '--no-lock', '--target', target, ...includes], target)
+  }
+
+  async #restore(args: readonly string[], target: string): Promise<void> {
     await mkdir(target, { recursive: true, mode: 0o700 })
     const files = { access: 'copy', write: [target] } as const
     await this.#run(args, { movesData: true, files, output: () => {} })

@@ -72,7 +72,7 @@ export function parseBlobName(name: string): ImageBlob | null {
  * checked and synced. Every read checks it again, and removes a damaged one.
  */
 export class BlobStore {
-  readonly #directory: string
+  readonly directory: string
   readonly #deps: BlobStoreDeps
   /** The names of the files that are being written. */
   readonly #partials = new Set<string>()
@@ -88,7 +88,7 @@ export class BlobStore {
    * @param directory - It is created by the first write. Its parent must exist.
    */
   constructor(directory: string, deps: BlobStoreDeps) {
-    this.#directory = directory
+    this.directory = directory
     this.#deps = deps
   }
 
@@ -132,7 +132,7 @@ export class BlobStore {
   async upload(Digest: string, offset: number, rest: AsyncIterable<Buffer>): Promise<void> {
     const list = async () => (await this.listUploads()).filter((it) => it.Digest === Digest)
     const earlier = (await list()).at(-1)
-    const directory = this.#directory
+    const directory = this.directory
     let isInterrupted = false
     async function* whole(): AsyncGenerator<Buffer> {
       const range = { end: offset - 1, highWaterMark: blobChunkBytes }
@@ -164,7 +164,7 @@ export class BlobStore {
     const uploads: PartialUpload[] = []
     for (const name of await this.#fileNames()) {
       const hex = uploadPattern.exec(name)?.[1]
-      const file = hex && (await ifExists(stat(join(this.#directory, name))))
+      const file = hex && (await ifExists(stat(join(this.directory, name))))
       if (file) {
         uploads.push({ name, Digest: `sha256:${hex}`, bytes: file.size, writtenAtMs: file.mtimeMs })
       }
@@ -178,16 +178,16 @@ export class BlobStore {
     stored: AsyncIterable<Buffer>,
     isKept = () => false,
   ): Promise<ImageBlob> {
-    const path = join(this.#directory, partial)
+    const path = join(this.directory, partial)
     this.#partials.add(partial)
     try {
       await this.#requireSpace()
-      if (await mkdir(this.#directory, { recursive: true, mode: 0o700 })) {
-        await this.#syncDirectory(dirname(this.#directory))
+      if (await mkdir(this.directory, { recursive: true, mode: 0o700 })) {
+        await this.#syncDirectory(dirname(this.directory))
       }
       const blob = { Digest: expected.Digest, Size: await this.#fill(path, expected, stored) }
       await rename(path, this.#pathOf(blob))
-      await this.#syncDirectory(this.#directory)
+      await this.#syncDirectory(this.directory)
       return blob
     } catch (error) {
       if (!isKept()) await rm(path, { force: true })
@@ -249,13 +249,13 @@ export class BlobStore {
   }
 
   async #removePartial(name: string): Promise<void> {
-    if (!this.#partials.has(name)) await rm(join(this.#directory, name), { force: true })
+    if (!this.#partials.has(name)) await rm(join(this.directory, name), { force: true })
   }
 
   async space(): Promise<StoreSpace> {
     if (this.#deps.measureSpace) return this.#deps.measureSpace()
-    const { bavail, blocks, bsize } = await statfs(this.#directory).catch(() =>
-      statfs(dirname(this.#directory)),
+    const { bavail, blocks, bsize } = await statfs(this.directory).catch(() =>
+      statfs(dirname(this.directory)),
     )
     return { freeBytes: bavail * bsize, totalBytes: blocks * bsize }
   }
@@ -290,7 +290,7 @@ export class BlobStore {
   }
 
   #noSpace(reason: string): MeshError {
-    return imageFault('image/no-space', `too little space in ${this.#directory}: ${reason}`)
+    return imageFault('image/no-space', `too little space in ${this.directory}: ${reason}`)
   }
 
   #readFile(blob: ImageBlob): AsyncIterable<Buffer> {
@@ -309,11 +309,11 @@ export class BlobStore {
   }
 
   #pathOf(blob: ImageBlob): string {
-    return join(this.#directory, blobName(blob))
+    return join(this.directory, blobName(blob))
   }
 
   async #fileNames(): Promise<string[]> {
-    return (await ifExists(readdir(this.#directory))) ?? []
+    return (await ifExists(readdir(this.directory))) ?? []
   }
 }
 

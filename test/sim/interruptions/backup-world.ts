@@ -185,7 +185,13 @@ export class BackupWorld {
       catalog: () => ({ list, get: () => undefined }) as unknown as CatalogReader,
       engine: null,
       taskAccess: () => never,
-      state: { name: 'state', maxBytes: 1, encode: async () => [], check: () => {} },
+      state: {
+        name: 'state',
+        maxBytes: 1,
+        encode: async () => [],
+        check: () => {},
+        saveImages: async () => {},
+      },
       node: { isCurrent: true, watchCatalog: () => () => {}, publish },
       openFolder: (_, folder, signal) =>
         folder === 'cluster'

@@ -16,7 +16,11 @@ import { createRepeat, type Repeat } from '../session/repeat.ts'
 import { readText } from '../session/read-text.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { restoreMount } from '../volume/restore-mount.ts'
-import { describeBackup, describeSources } from '../volume/describe-restore.ts'
+import {
+  describeBackup,
+  describeChangedImage,
+  describeSources,
+} from '../volume/describe-restore.ts'
 import { startConfirmed } from '../volume/restore.ts'
 import { waitForTransfer } from '../volume/wait-transfer.ts'
 
@@ -116,17 +120,15 @@ export async function recoverCluster(
   })
 }
 
-/** Returns a warning that names the pushed images which no manager has, or no warning. */
+/** Returns a warning that names the services' pushed images which no manager has, or no warning. */
 async function describeMissingImages({ client }: Session): Promise<string[]> {
   const images = await client.call('GET /mesh/images', { query: { copies: true } })
   const names = images
-    .filter(
-      ({ IsTagged, Services, Copies }) => (IsTagged || Services.length > 0) && !Copies?.IsAvailable,
-    )
+    .filter(({ Services, Copies }) => Services.length > 0 && !Copies?.IsAvailable)
     .map(imageTitle)
   if (names.length === 0) return []
   return [
-    `backups hold no images, so push these again with \`meshctl image push\` or \`meshctl stack deploy --build\`: ${[...new Set(names)].join(', ')}`,
+    `the backups lack these images, so deploy them again with \`meshctl stack deploy --build\`: ${[...new Set(names)].join(', ')}`,
   ]
 }
 
@@ -248,7 +250,13 @@ async function restoreVolumes(
     const request = { At, Node: NodeID }
     const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
     for (const line of describeSources(plan)) io.out(`${line}\n`)
-    printWarnings(session, { Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)] })
+    printWarnings(session, {
+      Warnings: [
+        ...plan.Warnings,
+        ...(plan.ChangedImages ?? []).map(describeChangedImage),
+        ...warnOfOlderState(state, plan),
+      ],
+    })
     const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)
     if (TransferID !== undefined) transfers.set(TransferID, Name)
   }

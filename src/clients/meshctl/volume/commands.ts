@@ -1,4 +1,4 @@
-import type { Command } from 'commander'
+import { Option, type Command } from 'commander'
 import { backupTimeHelp } from '../flags/backup-time.ts'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
@@ -124,5 +124,14 @@ const withRestoreFlags = (command: Command): Command =>
       'Restore into a new volume of this name, and leave the original volume as it is',
     )
     .option('--target <name>', 'Only from this backup target')
+    .option(
+      '--images',
+      'Also return the services to the images that they ran when the backup was taken',
+    )
+    .addOption(
+      new Option('--accept <id>', 'Restore only the data, although a service has another image now')
+        .choices(['backup:image'])
+        .conflicts('images'),
+    )
     .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText('after', restoreHelp)

@@ -1,4 +1,6 @@
 // The lines of a restore's plan.
+import { abbreviateImage } from '#model/formats/image-reference.ts'
+import type { ChangedImage } from '#model/backup/image-sets.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import type { ChosenBackup, ChosenCopy, VolumeRestorePlan } from '#model/responses/recovery.ts'
 import { describeAge } from '../flags/backup-time.ts'
@@ -56,3 +58,7 @@ export function warningsOf(plan: VolumeRestorePlan): readonly string[] {
   const isolation = `if ${plan.Home} is only cut off from the cluster, its task still runs and may take writes, which the new home will not have. Switch that machine off first if you can`
   return plan.IsHomeDown ? [...plan.Warnings, isolation] : plan.Warnings
 }
+
+/** Says which image a service has, and which it had at the time of a backup. */
+export const describeChangedImage = ({ Service, Current, Saved }: ChangedImage): string =>
+  `${Service} has the image ${abbreviateImage(Current)}, but had ${abbreviateImage(Saved)} when the backup was taken`

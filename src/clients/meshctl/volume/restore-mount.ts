@@ -17,6 +17,8 @@ export interface RestoreFlags {
   readonly empty?: boolean
   readonly only?: boolean
   readonly yes?: boolean
+  readonly images?: boolean
+  readonly accept?: 'backup:image'
 }
 
 /**

@@ -10,7 +10,12 @@ import {
   usageError,
 } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
-import { describeEffect, describeSources, warningsOf } from './describe-restore.ts'
+import {
+  describeChangedImage,
+  describeEffect,
+  describeSources,
+  warningsOf,
+} from './describe-restore.ts'
 import type { RestoreFlags } from './restore-mount.ts'
 import { namesOf, waitForTransfer } from './wait-transfer.ts'
 
@@ -58,7 +63,14 @@ export async function restoreNode(
   ]
   for (const line of lines) io.out(`${line}\n`)
   printWarnings(session, {
-    Warnings: [...new Set(failovers.flatMap(({ plan }) => warningsOf(plan)))],
+    Warnings: [
+      ...new Set(
+        failovers.flatMap(({ plan }) => [
+          ...warningsOf(plan),
+          ...(plan.ChangedImages ?? []).map(describeChangedImage),
+        ]),
+      ),
+    ],
   })
   if (failovers.length > 0 && flags.yes !== true) await confirm(session, 'Continue?')
 
@@ -94,7 +106,9 @@ export async function restoreNode(
 }
 
 function rejectVolumeFlags(flags: RestoreFlags): void {
-  const flag = (['from', 'empty', 'only', 'as', 'node'] as const).find((name) => flags[name])
+  const flag = (['from', 'empty', 'only', 'as', 'node', 'images'] as const).find(
+    (name) => flags[name],
+  )
   if (flag === undefined) return
   throw usageError(`--${flag} applies to one volume; node/NAME takes only --at TIME and --target`)
 }

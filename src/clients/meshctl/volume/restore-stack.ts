@@ -6,6 +6,7 @@ import { readNodeError } from '#model/node-errors.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { describeEffect, describeSources, warningsOf } from './describe-restore.ts'
+import { chooseImages, withSavedImages } from './restore-images.ts'
 import type { RestoreFlags } from './restore-mount.ts'
 import { followVolumes, namesOf, waitForTasks } from './wait-transfer.ts'
 
@@ -19,15 +20,25 @@ export async function restoreStack(
   session: Session,
   reference: string,
   plan: StackRestorePlan,
-  { yes }: RestoreFlags,
+  flags: RestoreFlags,
+): Promise<void> {
+  const { Parts } = plan
+  for (const line of describePlan(plan)) session.io.out(`${line}\n`)
+  printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf)), ...plan.Warnings] })
+  const images = chooseImages(session, Parts, flags)
+  if (Parts.length > 0 && flags.yes !== true) await confirm(session, 'Continue?')
+
+  await withSavedImages(session, images, () => carryOut(session, reference, plan))
+}
+
+async function carryOut(
+  session: Session,
+  reference: string,
+  plan: StackRestorePlan,
 ): Promise<void> {
   const { client, io } = session
   const { Stack, Parts } = plan
-  for (const line of describePlan(plan)) io.out(`${line}\n`)
-  printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf)), ...plan.Warnings] })
-
   if (Parts.length > 0) {
-    if (yes !== true) await confirm(session, 'Continue?')
     const body = {
       Confirmed: Parts.flatMap(({ Backups }) => Backups),
       ConfirmedNodes: Object.fromEntries(Parts.map((it) => [it.VolumeIDs[0] ?? '', it.NodeID])),

@@ -4,6 +4,7 @@ import { parseBackupTime } from '../flags/backup-time.ts'
 import { usageError } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { describeBackup, describeEffect, describeSources, warningsOf } from './describe-restore.ts'
+import { chooseImages, withSavedImages } from './restore-images.ts'
 import { restoreMount, type RestoreFlags } from './restore-mount.ts'
 import { restoreNode } from './restore-node.ts'
 import { restoreStack } from './restore-stack.ts'
@@ -43,21 +44,24 @@ export async function restoreVolume(
   for (const line of describeSources(plan)) io.out(`${line}\n`)
   io.out(`${describeEffect(plan, flags.as)}\n`)
   printWarnings(session, { Warnings: warningsOf(plan) })
+  const images = chooseImages(session, [plan], flags)
   if (flags.yes !== true) await confirm(session, 'Continue?')
 
-  const { TransferID, VolumeIDs } = await startConfirmed(
-    session,
-    'restore',
-    reference,
-    request,
-    plan,
-  )
-  const volumes = await (TransferID === undefined
-    ? waitForSetup(session, VolumeIDs)
-    : waitForTransfer(session, TransferID))
-  const home = volumes[0]?.Home
-  const names = volumes.map(({ Name }) => Name).join(', ')
-  io.out(`${flags.empty ? 'Emptied' : 'Restored'} ${names}${home ? ` on ${home}` : ''}.\n`)
+  await withSavedImages(session, images, async () => {
+    const { TransferID, VolumeIDs } = await startConfirmed(
+      session,
+      'restore',
+      reference,
+      request,
+      plan,
+    )
+    const volumes = await (TransferID === undefined
+      ? waitForSetup(session, VolumeIDs)
+      : waitForTransfer(session, TransferID))
+    const home = volumes[0]?.Home
+    const names = volumes.map(({ Name }) => Name).join(', ')
+    io.out(`${flags.empty ? 'Emptied' : 'Restored'} ${names}${home ? ` on ${home}` : ''}.\n`)
+  })
 }
 
 /** Starts a restore or a failover with exactly the backups and the node that its plan has named. */

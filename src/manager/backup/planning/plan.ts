@@ -11,6 +11,7 @@ import {
   putRepository,
 } from '#model/backup/planning/coverage.ts'
 import type { BackupSubject } from '#model/backup/planning/coverage.ts'
+import { imageSetOf, withImageSet } from '#model/backup/image-sets.ts'
 import { restoreGrantsOf } from '#model/backup/planning/grants.ts'
 import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import {
@@ -118,6 +119,12 @@ export const withRequest = (body: BackupRepository, action: BackupAction): Backu
   body.Requested?.includes(action)
     ? body
     : { ...body, Requested: [...(body.Requested ?? []), action] }
+
+/** Adds the request of a person or a deploy for a backup, which retention then spares for some days. */
+export const withBackupRequest = (body: BackupRepository): BackupRepository => ({
+  ...withRequest(body, 'backup'),
+  IsNextRequested: true,
+})
 
 /** Returns why no run of a volume can start or go on now, or null. */
 export function obstacleOf(
@@ -292,7 +299,7 @@ function afterReport(
   // A snapshot was stored, and the leader prunes next.
   const { ID, Bytes, Error } = record
   if (run.Action !== 'backup' || body.Backups.some((it) => it.ID === ID)) return end(invalid)
-  const { Dump, Folder, ...step } = run
+  const { Dump, Folder, Images, ...step } = run
   const Run = { ...step, Folder, Node: leader, Pruning: Error === undefined ? {} : { Error } }
   if (Error !== undefined) return { ...body, Run }
 
@@ -302,9 +309,14 @@ function afterReport(
     ...(Folder !== body.Name && { Folder }),
     ...(Bytes !== undefined && { Bytes }),
     ...(Dump && { IsDump: true }),
+    ...(body.IsNextRequested && { IsRequested: true as const }),
   }
   const checked = withSizeCheck(added, predecessorsOf(subject, added, catalog), body.Labels)
-  return { ...body, Backups: cutBackups(withAddedBackup(checked, body.Backups)), Run }
+  const Backups = cutBackups(withAddedBackup(checked, body.Backups))
+  // A request that came during this run is still open.
+  const { IsNextRequested: _, ...served } = body
+  const next = body.Requested?.includes('backup') ? body : served
+  return Images ? withImageSet({ ...next, Backups, Run }, Images) : { ...next, Backups, Run }
 }
 
 /**
@@ -586,9 +598,11 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
       const Requested = all.filter((other) => other !== action)
       const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
       const Dump = dumps.get(member)
+      const users = action === 'backup' ? member.users.map(({ service }) => service) : []
       const Run = {
         ...run,
         Folder,
+        ...(users.length > 0 && { Images: imageSetOf(catalog, users) }),
         ...(action === 'verify' ? checksOf(member) : Dump && { Dump }),
       }
       return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })

@@ -1,5 +1,8 @@
 // The second step of a backup, on a manager: confirms the new snapshot, and removes the expired ones.
 import { isFault } from '#mesh/base/mesh-error.ts'
+import { imagesFolder } from '#model/backup/image-snapshots.ts'
+import { blobsOf } from '#model/images/image.ts'
+import { neededImagesOf } from '#model/images/retention.ts'
 import { foldersOf, toRunError } from '#model/backup/repository.ts'
 import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
@@ -35,8 +38,34 @@ export async function pruneBackups(
     await repeatInterrupted(context, attempt, { patienceMs }).catch((error: unknown) => {
       if (!isInterruption(error) || !results.has(item)) throw error
     })
+
+    const result = results.get(item)
+    if (item.Volume === undefined && result?.Result === 'succeeded') {
+      results.set(item, await withImages(item, result, context))
+    }
   }
   return results
+}
+
+/** Saves the pushed images beside a new backup of the state. If that fails, the backup stays, and the run fails. */
+async function withImages(
+  item: RunItem,
+  result: RunResult,
+  context: BackupContext,
+): Promise<RunResult> {
+  const wanted = blobsOf(neededImagesOf(context.catalog()))
+  if (wanted.length === 0) return result
+  const statesAtMs = item.Backups.map(({ AtMs }) => AtMs)
+  const backup = { wanted, statesAtMs, clusterId: context.clusterId }
+  try {
+    const save = (): Promise<void> =>
+      context.state.saveImages(context.open(item, imagesFolder), backup)
+    await repeatInterrupted(context, save, { patienceMs })
+    return result
+  } catch (error) {
+    const failure = toNodeError(error, 'the state was stored, but not the pushed images: ')
+    return { ...result, Result: 'failed', ...toRunError(failure) }
+  }
 }
 
 /**

@@ -13,6 +13,7 @@ import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { removeTree, usableBytes } from '../../copy/programs.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
+import type { ImageBackup } from '../image-backups.ts'
 import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
 import type { VolumeEngine } from './volume-engine.ts'
@@ -31,6 +32,8 @@ export interface StateFile {
    * @throws If the content is not a snapshot that this meshd can restore.
    */
   check(content: Buffer): void
+  /** Saves the pushed images that the state needs; see `saveImages`. */
+  saveImages(restic: Restic, backup: ImageBackup): Promise<void>
 }
 
 /** The parts of the daemon that runs use. */

@@ -116,7 +116,7 @@ test('a recovery goes on when the leader is lost between its writes', async () =
   assert.equal(backupTargetsOf(cluster.catalog()).length, 1)
 })
 
-test('a recovery names the pushed images, which no backup holds', async () => {
+test("a recovery names a service's pushed image that it cannot restore, and goes on", async () => {
   await using cluster = await loseCluster(async ({ api }) => {
     const Digest = `sha256:${'1'.repeat(64)}`
     const Platform = { os: 'linux', architecture: 'amd64' }
@@ -132,11 +132,13 @@ test('a recovery names the pushed images, which no backup holds', async () => {
       { kind: 'create', object: { kind: 'image', id: Digest, claims: [], body } },
       { kind: 'create', object: { kind: 'image-tag', id: body.Name, claims: [], body } },
     ])
+    const TaskTemplate = { ContainerSpec: { Image: 'shop:1' } }
+    await api.call('POST', '/services/create', { Name: 'shop', TaskTemplate })
   })
   const record = { exists: true, hasData: true, marker: { id: cluster.volumeId, epoch: 3 } }
   cluster.api.mesh.volumes.set(cluster.node(1), new Map([['data', record]]))
   const { out, err } = await cluster.meshctl('cluster', 'recover', Address, '--yes')
-  assert.match(err, /push these again .*: shop:1$/m)
+  assert.match(err, /the pushed images cannot be read[^]*lack these images.*: shop:1$/m)
   assert.match(out, /The cluster is recovered, except for the images/)
 })
 

@@ -1,6 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { namespaceLabel } from '#model/service.ts'
+import { withImageSet } from '#model/backup/image-sets.ts'
+import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
+import { deleteChange } from '#model/catalog-object.ts'
+import { tasksOfService } from '#model/task.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
+import { namespaceLabel, serviceByName } from '#model/service.ts'
 import { stackRestoreState } from '#model/volumes/stack-restore.ts'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
@@ -309,4 +314,59 @@ test('the removal of a target lists its backups, and asks', async () => {
   assert.equal((await target('ls', '-q')).out, 'offsite\n')
   await target('rm', '--yes', 'offsite')
   assert.equal((await target('ls', '-q')).out, '')
+})
+
+/** The stack after a release of `app_web` that came after all backups. */
+async function startReleasedStack() {
+  const cluster = await startStack()
+  const { mesh } = cluster.api
+  for (const repository of repositoriesOf(mesh.view().catalog)) {
+    const images = { app_web: 'web:1', app_db: 'app_db' }
+    mesh.apply([updateRepository(mesh.view().catalog, withImageSet(repository, images))])
+  }
+  const web = () => serviceByName(mesh.view().catalog, 'app_web') ?? assert.fail()
+  const stateOfWeb = () => `${web().template.image} ${isStopped(web().labels) ? 'stopped' : 'runs'}`
+
+  /** Restores the stack with its images, and returns the states of `app_web` during the transfers. */
+  async function restoreWithImages(failing: readonly string[] = []) {
+    const states = new Set<string>()
+    const onSleep = () => {
+      const tasks = tasksOfService(mesh.view().catalog, web().id)
+      if (isStopped(web().labels)) mesh.apply(tasks.map(({ id }) => deleteChange('task', id, null)))
+      else if (tasks.length === 0) mesh.putTask('t'.repeat(25), web().id, { Slot: 1 })
+      if (cluster.held().length > 0) states.add(stateOfWeb())
+      cluster.endTransfers(failing)
+    }
+    const args = ['volume', 'restore', 'app', '--yes', '--images']
+    return { ...(await meshctl(cluster.api.socketPath, args, { onSleep })), states }
+  }
+  return { ...cluster, stateOfWeb, restoreWithImages }
+}
+
+test('a restore of data from another image stops, unless that is accepted', async () => {
+  await using cluster = await startReleasedStack()
+  const refused = await cluster.restore()
+  assert.equal(refused.code, 4)
+  assert.match(refused.err, /app_web has the image app_web, but had web:1 [^]*add --images/)
+  assert.deepEqual(cluster.held(), [])
+  assert.equal((await cluster.meshctl('volume', 'restore', 'rows', '--yes')).code, 4)
+
+  assert.equal((await cluster.restore(['--accept', 'backup:image'])).code, 0)
+  assert.equal(cluster.stateOfWeb(), 'app_web runs')
+})
+
+test('with --images, the service stands still until it has both the data and the image', async () => {
+  await using cluster = await startReleasedStack()
+  const { code, err, states } = await cluster.restoreWithImages()
+  assert.equal(code, 0, err)
+  assert.deepEqual([...states], ['app_web stopped'])
+  assert.equal(cluster.stateOfWeb(), 'web:1 runs')
+})
+
+test('if such a restore fails, neither image starts', async () => {
+  await using cluster = await startReleasedStack()
+  const { code, err } = await cluster.restoreWithImages(['rows'])
+  assert.equal(code, 1)
+  assert.match(err, /stay stopped; repeat this command/)
+  assert.equal(cluster.stateOfWeb(), 'app_web stopped')
 })

@@ -1,5 +1,9 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { withBackupRequest } from '#manager/backup/planning/plan.ts'
+import { imagesOfBackup } from '#model/backup/image-sets.ts'
+import { updateRepository } from '#model/backup/repository.ts'
+import { serviceByName } from '#model/service.ts'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { backupConditions, backupsCheck } from '#manager/health/backup-rules.ts'
 import { grantedPassword } from '#model/backup/access.ts'
@@ -57,6 +61,25 @@ const reportOf = ({ mesh, nowMs }: BackupCluster) =>
 
 const findingsOf = (cluster: BackupCluster): string[] =>
   reportOf(cluster).Findings.map(({ Severity, Problem }) => `${Severity}: ${Problem}`)
+
+test('a backup records the image that ran when it began, and whether somebody asked for it', () => {
+  const cluster = backedUp()
+  const { catalog } = cluster.mesh.view()
+  cluster.mesh.apply([updateRepository(catalog, withBackupRequest(cluster.repository('data')))])
+  cluster.settle()
+  cluster.reportRun('data')
+
+  const repository = cluster.repository('data')
+  assert.deepEqual(
+    repository.Backups.map((it) => it.IsRequested),
+    [true, undefined],
+  )
+  assert.equal(repository.IsNextRequested, undefined)
+  const images = { db: serviceByName(catalog, 'db')?.template.image }
+  assert.deepEqual(Object.values(repository.ImageSets ?? {}), [images])
+  for (const backup of repository.Backups)
+    assert.deepEqual(imagesOfBackup(repository, backup), images)
+})
 
 describe('the schedule of backups', () => {
   test('follows the target after a first backup that comes soon', () => {

@@ -208,3 +208,14 @@ describe('the pruning', () => {
     )
   })
 })
+
+test('a backup that somebody asked for stays for seven days, unless the policy has only `last`', () => {
+  const good = on('2030-01-01T09:00:00Z', { IsRequested: true })
+  const later = [10, 11, 12].map((hour) => on(`2030-01-01T${hour}:00:00Z`))
+  const isExpired = (now: string, labels = {}) =>
+    expiredBackups(on(now), [good, ...later], backupSettingsOf(labels).keep).includes(good)
+  assert.equal(isExpired('2030-01-01T13:00:00Z'), false)
+  assert.equal(isExpired('2030-01-08T08:00:00Z', { 'mesh.backup.keep': 'last=1,daily=1' }), false)
+  assert.equal(isExpired('2030-01-08T10:00:00Z'), true)
+  assert.equal(isExpired('2030-01-01T13:00:00Z', { 'mesh.backup.keep': 'last=2' }), true)
+})
