@@ -68,9 +68,12 @@ require '/usr/share/wordpress/wp-admin/includes/upgrade.php';
 if (!is_blog_installed()) wp_install('Shop', 'admin', 'admin@${releasedHost}', false, '', 'secret');
 `
 
+/** Like the public image, it first creates the files in a run of their own. Before that run ends, they survive no crash. */
 const databaseScript = `#!/bin/sh
+server='mariadbd --no-defaults --user=root --datadir=/data --socket=/tmp/socket --skip-grant-tables --innodb-log-file-size=8M'
+[ -e /data/ibdata1 ] || $server --bootstrap </dev/null
 mkdir -p /data/wordpress
-exec mariadbd --no-defaults --user=root --datadir=/data --socket=/tmp/socket --skip-grant-tables --innodb-log-file-size=8M
+exec $server
 `
 
 async function importImages(fixture: EngineFixture): Promise<void> {
