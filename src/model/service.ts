@@ -22,6 +22,8 @@ export const namespaceLabel = 'com.docker.stack.namespace'
 
 /** The label in which a stack keeps the image of a service as its files spell it. */
 export const imageLabel = 'com.docker.stack.image'
+/** The label that lists the containers beside which a service may start, as `--accept` has named them. */
+export const acceptedWritersLabel = 'meshd.stack.accepted-writers'
 
 /** The label with the number of the last `meshctl stack deploy` that wrote a service. */
 export const deployLabel = 'meshd.stack.deploy'

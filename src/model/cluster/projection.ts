@@ -6,7 +6,7 @@ import { toJson, typedBody } from '../catalog-object.ts'
 import { taskHostname } from '../container-template.ts'
 import { dependsOnLabel } from '../dependencies.ts'
 import { labelsNamedBy } from '../edge/read/traefik/default-rule.ts'
-import { writerLabels } from '../volumes/foreign-writers.ts'
+import { formerHostsLabel } from './swarm-import.ts'
 import { isNetworkLabel } from './edge-network.ts'
 import { servesEdge } from './edge-nodes.ts'
 import { edgeSettingsOf, isEdgeLabel, routedOf } from './edge.ts'
@@ -16,6 +16,7 @@ import { nodeById, nodeView } from '../node.ts'
 import { dataView, shippedPathLabel } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
 import {
+  acceptedWritersLabel,
   imageKeysOf,
   namespaceLabel,
   networksOfVersions,
@@ -24,6 +25,9 @@ import {
 } from '../service.ts'
 import { taskView } from '../task.ts'
 import { imageRefOf, type PushedImageRef } from '../formats/image-reference.ts'
+
+/** The labels of a service that its node needs, to decide whether a task waits for another writer. */
+const writerLabels: readonly string[] = [acceptedWritersLabel, formerHostsLabel]
 
 /**
  * Lists the secrets, configs and images that an object entitles a worker to receive. A worker holds

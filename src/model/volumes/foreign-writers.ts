@@ -1,14 +1,8 @@
 // Keeps the first task of a service off data that a container of Swarm, of Compose or of anyone else writes.
 import { formerHostsLabel } from '../cluster/swarm-import.ts'
 import type { ServiceSpec } from '../docker.ts'
-import type { ServiceView } from '../service.ts'
+import { acceptedWritersLabel, type ServiceView } from '../service.ts'
 import type { VolumeView } from './volume.ts'
-
-/** The label that lists the containers beside which a service may start, as `--accept` has named them. */
-const acceptedWritersLabel = 'meshd.stack.accepted-writers'
-
-/** The labels of a service that its node needs, to decide whether a task waits. */
-export const writerLabels: readonly string[] = [acceptedWritersLabel, formerHostsLabel]
 
 const riskPrefix = 'writer:'
 
