@@ -38,6 +38,13 @@ async function secondsOf(action: () => unknown): Promise<number> {
   return (performance.now() - startedMs) / 1000
 }
 
+const wait = (name: string, atMost: number, value: number): Result => ({
+  name,
+  value,
+  unit: 's',
+  target: { atMost },
+})
+
 export async function measureRestorePoint({
   rounds,
   megabytes,
@@ -101,12 +108,6 @@ export async function measureRestorePoint({
     unit: '× cp -a and sync',
     target: { atMost },
     spread,
-  })
-  const wait = (name: string, atMost: number, value: number): Result => ({
-    name,
-    value,
-    unit: 's',
-    target: { atMost },
   })
   return [
     wait('added wait of visitors', 1, median(samples.map((it) => it.next.wait - it.plain.wait))),

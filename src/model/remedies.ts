@@ -107,6 +107,17 @@ interface NamedHint {
   readonly word: (...names: string[]) => string
 }
 
+type NamedCode =
+  | 'install'
+  | 'reinstall'
+  | 'upgrade'
+  | 'startEngine'
+  | 'freePort'
+  | 'inspectVolume'
+  | 'awaitUndo'
+  | 'mountDisk'
+  | 'listCopies'
+
 const volumeName = /^[\w/][\w./@+-]*$/
 const packageName =
   /^(?:nftables|conntrack|iproute2|rsync|findutils|coreutils|openssh-client|restic|rclone)$/
@@ -115,7 +126,7 @@ const packageName =
  * The hints that take names. Those for a volume name no restore, because a node does not know whether
  * other replicas have newer data. `volume inspect` shows that advice.
  */
-const namedHints = {
+const namedHints: Record<NamedCode, NamedHint> = {
   install: {
     name: packageName,
     word: (first, ...more) => `apt install ${[first, ...more].join(' ')}`,
@@ -149,7 +160,7 @@ const namedHints = {
     name: volumeName,
     word: (volume) => `meshctl volume inspect ${volume} lists the others`,
   },
-} as const satisfies Record<string, NamedHint>
+}
 
 function remediesOf<Code extends string>(hints: Record<Code, string>): Record<Code, Remedy> {
   const entries = Object.keys(hints).map((code) => [code, { code }])
@@ -162,7 +173,7 @@ export const dataRemedies: Record<keyof typeof dataHints, Remedy> = remediesOf(d
 export const sessionRemedies: Record<keyof typeof sessionHints, Remedy> = remediesOf(sessionHints)
 
 /** Returns a remedy that takes names, such as `namedRemedy('install', 'restic')`. */
-export const namedRemedy = (code: keyof typeof namedHints, ...names: string[]): Remedy => ({
+export const namedRemedy = (code: NamedCode, ...names: string[]): Remedy => ({
   code,
   names,
 })

@@ -87,8 +87,9 @@ function unjudgedStatusesOf(changeSet: ChangeSet, service: ServiceView): Unjudge
   return changeSet.tasksOf(service.id).flatMap((task): UnjudgedStatus[] => {
     if (!awaitsProbeRequests(task, service)) return []
     const failed = changeSet.recordOf(task)?.failedProbe
-    if (!failed)
+    if (!failed) {
       return requestsBeforeStop(task).map((request) => ({ task, request, status: undefined }))
+    }
 
     const { port, status } = failed
     const request = task.body.ProbeRequests?.find(({ TargetPort }) => TargetPort === port)

@@ -234,12 +234,9 @@ const maxSparedRequests = 200
  *
  * @param earlier - Newest first.
  */
-function sparedRequests(
-  added: Backup,
-  earlier: readonly Backup[],
-  { last: _, ...periods }: KeepPolicy,
-): Backup[] {
-  if (!Object.values(periods).some((count) => count > 0)) return []
+function sparedRequests(added: Backup, earlier: readonly Backup[], policy: KeepPolicy): Backup[] {
+  const hasPeriods = Object.entries(policy).some(([rule, count]) => rule !== 'last' && count > 0)
+  if (!hasPeriods) return []
   return earlier
     .filter(({ IsRequested, AtMs }) => IsRequested && added.AtMs - AtMs < requestedLifeMs)
     .slice(0, maxSparedRequests)

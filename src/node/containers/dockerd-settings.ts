@@ -138,14 +138,15 @@ async function startTimeOf(pid: string): Promise<string | null> {
   return fields?.split(' ')[19] ?? null
 }
 
+const readDockerd = async (pid: string): Promise<DockerdProcess | typeof pMapSkip> => {
+  const startTime = await startTimeOf(pid)
+  if (startTime === null || !(await isHostProcess(pid))) return pMapSkip
+  return { pid, startTime, settings: await settingsOf(pid) }
+}
+
 async function findDockerds(): Promise<DockerdProcess[]> {
   const pids = (await readdir('/proc').catch(() => [])).filter((name) => /^\d+$/.test(name))
-  const inspect = async (pid: string): Promise<DockerdProcess | typeof pMapSkip> => {
-    const startTime = await startTimeOf(pid)
-    if (startTime === null || !(await isHostProcess(pid))) return pMapSkip
-    return { pid, startTime, settings: await settingsOf(pid) }
-  }
-  const found = await pMap(pids, inspect, { concurrency: maxConcurrentReads })
+  const found = await pMap(pids, readDockerd, { concurrency: maxConcurrentReads })
   return found.sort((left, right) => Number(left.startTime) - Number(right.startTime))
 }
 

@@ -75,8 +75,9 @@ export class ChangeTracker {
       else if (kind === 'edge') changes.hasEdge = true
       else if (kind === restorePointKind) {
         const point = restorePointOf(catalog, id)
-        for (const it of point?.Rollback ? servicesOfOwner(catalog, id, point) : [])
+        for (const it of point?.Rollback ? servicesOfOwner(catalog, id, point) : []) {
           changes.services.add(it.id)
+        }
       }
     }
 

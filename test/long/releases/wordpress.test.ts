@@ -166,8 +166,9 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
 
   test('with uploads, a release that erases rows and then fails is undone without a lost row', async (t) => {
     const start = 'exec apache2 -f /etc/apache.conf -DFOREGROUND'
+    const volumes = ['uploads:/content/uploads']
     const release = (script: string, environment: object = { VERSION: 'v1' }): string => {
-      const web = { volumes: ['uploads:/content/uploads'], command: ['sh', '-c', script] }
+      const web = { volumes, command: ['sh', '-c', script] }
       return fileOf(siteLabels['mesh.route'] ?? {}, environment, { web })
     }
     await using site = await ReleasedSite.start(fixture, release(start), 'v1')

@@ -47,6 +47,8 @@ import { ClusterLoad } from '#manager/scheduler/cluster-load.ts'
 import { createService, updateService } from '#test/support/api-writes.ts'
 import { joiningNode, memberOf } from './fake-node.ts'
 
+const isTicket = (it: Change): boolean => it.kind !== 'delete' && it.object.kind === stackDeployKind
+
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
  * without Raft. Each proposal creates a service's tasks at once, already assigned and running.
@@ -143,8 +145,6 @@ export class FakeMesh {
     if (this.fault !== null) throw this.fault
     const result = this.apply(changes, request)
     // A deploy's ticket changes no service, so the tasks that a test has arranged stay.
-    const isTicket = (it: Change): boolean =>
-      it.kind !== 'delete' && it.object.kind === stackDeployKind
     if (changes.length === 0 || !changes.every(isTicket)) this.#reconcile()
     return result
   }

@@ -34,8 +34,9 @@ export class ReleaseKey implements AsyncDisposable {
 
   /** Follows a section of the guide, and returns the `GNUPGHOME` of a CI job that has imported the result. */
   async follow(heading: 'The key' | 'After a leak of the key'): Promise<string> {
-    for (const command of documentedCommands('docs/dev/releasing.md', heading))
+    for (const command of documentedCommands('docs/dev/releasing.md', heading)) {
       await this.run(command)
+    }
 
     const home = this.#newHome()
     await runIn(home, `gpg --import ${this.offlineHome}/signing-key.asc`)

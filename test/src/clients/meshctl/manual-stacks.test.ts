@@ -26,14 +26,15 @@ const envOf = (text: string) =>
     [...text.matchAll(/(?:\$\{|environment: )([A-Z_]+)/g)].map(([, it]) => [it, 'a.example.com']),
   )
 
+const externalIn = (objects: Record<string, { external?: boolean; name?: string } | null>) =>
+  Object.entries(objects).flatMap(([key, it]) => (it?.external ? (it.name ?? key) : []))
+
 /** Creates the local files and the external objects that a stack file names. */
 async function prepare({ socketPath }: ApiServer, folder: string, text: string) {
   for (const [, name = ''] of text.matchAll(/\bfile: ([\w./-]+)/g)) {
     writeFileSync(join(folder, name), 'content')
   }
   const { secrets = {}, networks = {} } = parse(text, { merge: true })
-  const externalIn = (objects: Record<string, { external?: boolean; name?: string } | null>) =>
-    Object.entries(objects).flatMap(([key, it]) => (it?.external ? (it.name ?? key) : []))
   for (const name of externalIn(secrets)) {
     await meshctl(socketPath, ['secret', 'create', name, '-'], { input: 'content' })
   }

@@ -77,8 +77,9 @@ test('a backup records the image that ran when it began, and whether somebody as
   assert.equal(repository.IsNextRequested, undefined)
   const images = { db: serviceByName(catalog, 'db')?.template.image }
   assert.deepEqual(Object.values(repository.ImageSets ?? {}), [images])
-  for (const backup of repository.Backups)
+  for (const backup of repository.Backups) {
     assert.deepEqual(imagesOfBackup(repository, backup), images)
+  }
 })
 
 describe('the schedule of backups', () => {
