@@ -18,10 +18,12 @@ import {
   certificateKind,
   certificatesOf,
   deleteCertificate,
+  isFromStaging,
   isValidAt,
   isWorkingAt,
   putCertificate,
   wildcardOf,
+  type CertificateView,
   type CertifiedKey,
   type StoredCertificate,
 } from '#model/certificates/certificate.ts'
@@ -151,6 +153,7 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
     const certificate = { ...pair, Source, ...(IsDefault && { IsDefault }) }
     requireChain(catalog, certificate, clock.nowMs())
     const { id, change } = putCertificate(catalog, certificate, generateId(random))
+    refuseStaging(catalog, { id, body: certificate }, clock.nowMs())
     if (change.kind === 'create' && certificatesOf(catalog).length >= maxCertificates) {
       throw conflict(`the cluster can hold at most ${maxCertificates} certificates`)
     }
@@ -158,6 +161,31 @@ export const addCertificate: ApiHandler<'POST /mesh/certificates'> = async (cont
     return id
   })
   sendJson(request, 201, { ID, Names: pair.Names, Warnings: keyTypeWarnings(pair) })
+}
+
+/**
+ * Checks that a certificate of a staging CA neither overwrites a working one, nor becomes the default in
+ * its place. Beside any other working certificate it does no harm, because that one is served.
+ *
+ * @throws ApiError 400 if it would.
+ */
+function refuseStaging(
+  catalog: CatalogReader,
+  added: Pick<CertificateView, 'id' | 'body'>,
+  nowMs: number,
+): void {
+  if (!isFromStaging(added.body)) return
+  const replaced = certificatesOf(catalog).filter(
+    ({ id, body }) => id === added.id || (body.IsDefault && added.body.IsDefault),
+  )
+  if (!replaced.some(({ body }) => isWorkingAt(body, nowMs))) return
+
+  throw new ApiError({
+    status: 400,
+    code: 'api/certificate-staging',
+    what: 'the certificate cannot be used',
+    why: 'it is from a staging CA, and would replace a working certificate',
+  })
 }
 
 /** Whether a chain has the certificate that has signed its leaf. A self-signed leaf is its own issuer. */

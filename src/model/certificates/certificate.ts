@@ -103,7 +103,10 @@ export const isValidAt = ({ NotBeforeMs, NotAfterMs }: CertifiedKey, nowMs: numb
   NotBeforeMs - clockSkewMs <= nowMs && nowMs < NotAfterMs
 
 /** Whether a certificate is from a staging CA. An imported certificate has only its issuer to tell. */
-export const isFromStaging = ({ Directory = '', Issuer }: StoredCertificate): boolean =>
+export const isFromStaging = ({
+  Directory = '',
+  Issuer = '',
+}: Partial<Pick<StoredCertificate, 'Directory' | 'Issuer'>>): boolean =>
   isStagingDirectory(Directory) || Issuer.includes('(STAGING)')
 
 /** Whether clients may accept a certificate: it is valid, and not from a staging CA. */

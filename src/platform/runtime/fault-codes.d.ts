@@ -10,6 +10,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'bad-request'
       | 'bug'
       | 'certificate-expired'
+      | 'certificate-staging'
       | 'conflict'
       | 'forbidden'
       | 'host-commands-denied'

@@ -73,7 +73,7 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
       io.out(`imported ${added.Names.join(', ')}\n`)
     } catch (error) {
       const { exitCode, text: details } = toCommandError(error)
-      if (isExpiredCertificate(error)) return io.out(`skipped ${name}: ${details.why}\n`)
+      if (isUselessCertificate(error)) return io.out(`skipped ${name}: ${details.why}\n`)
       throw new CommandError(exitCode, { ...details, what: `${name}: ${details.what}` })
     }
   })
@@ -83,9 +83,14 @@ async function addFromAcmeJson(session: Session, file: string, text: string): Pr
   io.err('warning: ACME is off; to renew them, run: meshctl edge enable --acme-email ADDRESS\n')
 }
 
-/** Whether the API has refused an uploaded certificate as expired. An expired user gets another code. */
-const isExpiredCertificate = (error: unknown): boolean =>
-  refusalOf(error)?.code === 'api/certificate-expired'
+/**
+ * Whether the API has refused an uploaded certificate as expired, or as that of a staging CA. An expired
+ * user gets another code.
+ */
+function isUselessCertificate(error: unknown): boolean {
+  const code = refusalOf(error)?.code
+  return code === 'api/certificate-expired' || code === 'api/certificate-staging'
+}
 
 const columns = {
   ID: 'ID',

@@ -2,6 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { formatEntryPort } from '#model/edge/settings.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
+import { isFromStaging } from '#model/certificates/certificate.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { EdgeChange, NewCertificate } from '#model/responses/endpoints/requests.ts'
@@ -121,8 +122,8 @@ export async function addCertificates(
 }
 
 /**
- * Whether each name of a certificate has a stored certificate that lasts at least as long. The edge
- * prefers the certificate that was stored last, so adding it would undo a renewal.
+ * Whether each name of a certificate has a stored certificate that lasts at least as long, and is not
+ * from a staging CA. The edge prefers the certificate that was stored last, so adding it would undo a renewal.
  */
 function isSuperseded(
   { ChainPem, Source, IsDefault }: NewCertificate,
@@ -134,6 +135,7 @@ function isSuperseded(
 
   // An own certificate outranks the ordered certificates, so it competes only with its own kind.
   const rivals = stored
+    .filter((it) => !isFromStaging(it))
     .filter(
       (it) => (it.Source === 'own') === (Source !== 'imported') && (it.IsDefault || !IsDefault),
     )

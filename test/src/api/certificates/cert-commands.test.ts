@@ -165,6 +165,33 @@ test('imports acme.json, and continues after an expired and a damaged entry', as
   assert.match((await cluster.meshctl('cert', 'add', fileWith('{"a":'))).err, /not an acme.json/)
 })
 
+/** Returns a certificate with the issuer of Let's Encrypt's staging CA, which is newer than others. */
+function fromStaging(names: string[]): { cert: string; key: string } {
+  const { key } = selfSigned([])
+  const content = { commonName: '(STAGING) Pseudo Plum E5', names }
+  return { key, cert: createSelfSigned(key, content, Date.now(), 91 * dayMs) }
+}
+
+test('a file from a staging CA replaces no working certificate', async () => {
+  await using cluster = await AcmeCluster.start()
+  const { cert, key } = fromStaging(['a.test'])
+  const trial = { domain: { main: 'a.test' }, certificate: btoa(cert), key: btoa(key) }
+  const resolvers = { le: { Certificates: [entry(['a.test'])] }, trial: { Certificates: [trial] } }
+  const out = await cluster.ok('cert', 'add', fileWith(JSON.stringify(resolvers)))
+  assert.match(out, /^imported a.test\nskipped a.test: it is from a staging CA/)
+
+  const own = selfSigned(['a.test'])
+  await cluster.ok('cert', 'add', '--default', fileWith(own.cert + own.key))
+  const { err } = await cluster.meshctl('cert', 'add', fileWith(cert + key))
+  assert.match(err, /would replace a working certificate/)
+
+  const other = fromStaging(['c.test'])
+  const file = fileWith(other.cert + other.key)
+  assert.equal((await cluster.meshctl('cert', 'add', '--default', file)).code, 1)
+  assert.doesNotMatch(await cluster.ok('cert', 'ls'), /STAGING/)
+  await cluster.ok('cert', 'add', file)
+})
+
 test('validates, merges and removes the ACME settings', async () => {
   await using cluster = await AcmeCluster.start()
   await cluster.createSecret('token', 'value')

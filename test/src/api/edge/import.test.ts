@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempDisposableSync, symlinkSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { createSelfSigned } from '#mesh/identity/certificate-authority.ts'
 import { nodeId } from '#mesh/base/ids.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { servedEdgeOf } from '#model/cluster/edge-containers.ts'
@@ -186,6 +187,25 @@ test('a repeated import keeps the certificate that lasts longer', async (t) => {
   const first = await expiryAfterImport(5)
   assert.equal(await expiryAfterImport(10), first)
   assert.ok((await expiryAfterImport(0)) > first)
+})
+
+test('an import does not yield to a newer certificate of a staging CA', async () => {
+  await using api = await startApi()
+  const { chainPem, keyPem } = testCertificate('a', 'a.test')
+  const content = { commonName: '(STAGING) Pseudo Plum E5', names: ['a.test'] }
+  const ChainPem = createSelfSigned(keyPem, content, Date.now(), 36_500 * 86_400_000)
+  await api.call('POST', '/mesh/certificates', { ChainPem, KeyPem: keyPem, Source: 'imported' })
+  const issuers = async () =>
+    (await succeeded(meshctl(api.socketPath, ['cert', 'ls', '--format', '{{.Issuer}}']))).out
+  assert.match(await issuers(), /STAGING/)
+
+  const Certificates = [
+    { domain: { main: 'a.test' }, certificate: base64(chainPem), key: base64(keyPem) },
+  ]
+  const command = [...base, '--certificatesresolvers.le.acme.tlschallenge']
+  const files = composeWith({ command, volumes: ['./acme.json:/acme.json'] })
+  await succeeded(runImport(api, { ...files, 'acme.json': { le: { Certificates } } }))
+  assert.doesNotMatch(await issuers(), /STAGING/)
 })
 
 const filesWith = (...flags: string[]) => ({
