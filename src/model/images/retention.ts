@@ -8,6 +8,7 @@ import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import { normalizeImage } from '../formats/image-reference.ts'
 import { servicesOf, type ServiceView } from '../service.ts'
 import { tasksOf } from '../task.ts'
+import { restorePointKind } from '../volumes/restore-point.ts'
 import { findPushedImage, imagesOf, type PushedImage } from './image.ts'
 
 const hourMs = 3_600_000
@@ -50,14 +51,19 @@ export function imageUsersOf(
   return users
 }
 
-/** Lists the images that a service needs, or that ran when one of the listed backups was taken. Backups hold these. */
+/** Lists the images that a service needs, or that ran when a listed backup or a restore point was made. Backups hold these. */
 export function neededImagesOf(catalog: CatalogReader): PushedImage[] {
   const ofBackups = repositoriesOf(catalog).flatMap((repository) =>
     repository.Backups.flatMap((backup) => Object.values(imagesOfBackup(repository, backup))),
   )
+  const ofRestorePoints = catalog
+    .list(restorePointKind)
+    .flatMap((object) => Object.values(typedBody(restorePointKind, object).Specs))
+    .map(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Image)
+  const references = new Set([...ofBackups, ...ofRestorePoints])
   const digests = new Set([
     ...imageUsersOf(catalog).keys(),
-    ...[...new Set(ofBackups)].map((reference) => findPushedImage(catalog, reference)?.Digest),
+    ...[...references].map((reference) => findPushedImage(catalog, reference)?.Digest),
   ])
   return imagesOf(catalog).filter(({ Digest }) => digests.has(Digest))
 }
