@@ -32,6 +32,15 @@ export function internalPortsOf(plan: StackPlan, state: DeployedState): OpenedPo
   })
 }
 
+/** Lists the ports of the ingress that the plan puts on `0.0.0.0`, even if they are open already. */
+export const ipv4WildcardPortsOf = (plan: StackPlan, state: DeployedState): OpenedPort[] =>
+  addedBy(plan, state, (spec) =>
+    outsidePortsOf(spec).filter(
+      ({ port }) =>
+        port.PublishMode !== 'host' && hostAddressesOf(spec.Labels ?? {}, port).includes('0.0.0.0'),
+    ),
+  )
+
 /** Returns the ports that `portsOf` finds in the planned specs, but not in the deployed specs. */
 function addedBy(
   { services }: StackPlan,
