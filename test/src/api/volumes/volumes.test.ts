@@ -53,7 +53,10 @@ test('a create, an update and a scale warn if tasks would not run alone on their
   const update = async (...args: string[]): Promise<string> =>
     (await succeeded(cluster.meshctl('service', ...args, '--detach'))).err
   assert.equal((await cluster.createService('db', 'data')).err, '')
-  assert.match(await update('scale', 'db=2'), /replica 1 stays with its data on n2.* start empty/)
+  assert.match(
+    await update('scale', 'db=2', '--accept', 'data:data:db'),
+    /replica 1 stays with its data on n2.* start empty/,
+  )
   assert.equal(await update('scale', 'db=1'), '')
   assert.match(await update('update', '--update-order', 'start-first', 'db'), /at the same time/)
   assert.match(

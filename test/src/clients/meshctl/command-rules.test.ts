@@ -174,7 +174,7 @@ test('a guessed command, flag or name leads to the right one', async () => {
     ['stack restore shop', /'restore'\ntry: `meshctl volume restore STACK`\n$/],
     ['node prune', /try: `meshctl cluster prune`/],
     ['logs shop', /try: `meshctl service logs` or `meshctl stack logs`/],
-    ['volume restore shop --force', /try: --yes to answer the question\n/],
+    ['volume restore shop --force', /try: --yes to answer the question or --accept ID/],
     ['network isolate --force proxy', /try: --accept ID/],
     ['stack deploy compose.yaml shop', /try: --compose-file FILE/],
     ['edge enable --email=a@example.com', /try: --acme-email/],
@@ -212,7 +212,7 @@ test('a spec whose tasks will hardly run gets a warning, and a sound spec gets n
   await using api = await startApi({}, { nodes: ['n1'] })
   api.mesh.useDocker()
   await api.call('POST', '/secrets/create', { Name: 'pw', Data: 'eA==' })
-  const deploy = async (keys: object, constraints: string[]): Promise<string> => {
+  const deploy = async (stack: string, keys: object, constraints: string[]): Promise<string> => {
     const web = {
       image: 'web',
       environment: { PW_FILE: '/run/secrets/pw' },
@@ -220,11 +220,12 @@ test('a spec whose tasks will hardly run gets a warning, and a sound spec gets n
       ...keys,
     }
     const input = JSON.stringify({ services: { web }, secrets: { pw: { external: true } } })
-    const line = 'stack deploy -d --resolve-image never -c - shop'
+    const line = `stack deploy -d --resolve-image never -c - ${stack}`
     return (await succeeded(meshctl(api.socketPath, line.split(' '), { input }))).err
   }
 
   const warnings = await deploy(
+    'shop',
     { healthcheck: { test: ['CMD', 'test -d /'] }, volumes: [`${process.cwd()}/absent:/www`] },
     ['node.role==master', 'node.name==n1'],
   )
@@ -233,5 +234,5 @@ test('a spec whose tasks will hardly run gets a warning, and a sound spec gets n
     /absent is not created[^]*manager or worker[^]*use node.hostname[^]*CMD-SHELL[^]*PW_FILE names a secret/,
   )
   const sound = { secrets: ['pw'], healthcheck: { test: 'test -d /' } }
-  assert.equal(await deploy(sound, ['node.role==manager', 'node.labels.a!=b']), '')
+  assert.equal(await deploy('blog', sound, ['node.role==manager', 'node.labels.a!=b']), '')
 })
