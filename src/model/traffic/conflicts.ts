@@ -92,6 +92,11 @@ function canaryWarnings(service: ServiceView): string[] {
 const writtenMountsOf = ({ body }: ServiceView): ClassifiedMount[] =>
   classifyMounts(effectiveSpecOf(body)).filter(writesData)
 
+/** Finds a folder of the node to which the tasks write, and which no label declares shared. */
+function findWrittenFolder(service: ServiceView): ClassifiedMount | undefined {
+  return writtenMountsOf(service).find((mount) => mount.class === 'bind')
+}
+
 const needsReplicas: Rule = ({ body }) => {
   const { kind } = modeView(body.Spec.Mode)
   if (kind === 'replicated') return null
@@ -126,6 +131,26 @@ const needsNoWrittenVolume: Rule = (service) => {
   return {
     why: `both versions would write to the volume ${volume.source} at once`,
     hint: 'mount it read-only, or name it in mesh.volume.cache if its data may be lost',
+  }
+}
+
+/** Several replicas write to their folders at once anyway, so they only get a warning. */
+const needsNoKeptFolder: Rule = (service) => {
+  const folder = findWrittenFolder(service)
+  const { mode } = service
+  if (folder === undefined || (mode.kind === 'replicated' && mode.replicas > 1)) return null
+  return {
+    why: `both versions would write to ${folder.source} at once`,
+    hint: `mount it read-only, or list ${folder.target} in mesh.volume.shared if every node has it and both may write`,
+  }
+}
+
+const needsNoLocalFolder: Rule = (service) => {
+  const folder = findWrittenFolder(service)
+  if (folder === undefined) return null
+  return {
+    why: `${folder.source} holds data on one node, which further tasks would lack or share`,
+    hint: `list ${folder.target} in mesh.volume.shared if every node has the data, or in mesh.volume.cache if it may be lost`,
   }
 }
 
@@ -164,10 +189,10 @@ const needsVirtualIp: Rule = ({ body, template }) => {
 
 const rules: Readonly<Record<string, readonly Rule[]>> = {
   [httpLabel]: [needsVirtualIp],
-  [canaryLabel]: [needsReplicas, needsIngress, needsNoWrittenVolume],
+  [canaryLabel]: [needsReplicas, needsIngress, needsNoWrittenVolume, needsNoKeptFolder],
   [sleepLabel]: [needsReplicas, needsIngress, needsWayIn],
   [sleepIgnoreLabel]: [needsRequests],
-  [scaleLabel]: [needsReplicas, needsNoLocalVolume],
+  [scaleLabel]: [needsReplicas, needsNoLocalVolume, needsNoLocalFolder],
   [scaleTargetLabel('requests')]: [needsRequests],
   [scaleTargetLabel('concurrency')]: [needsRequests],
   [scaleTargetLabel('connections')]: [needsIngress],

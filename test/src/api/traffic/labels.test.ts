@@ -4,6 +4,7 @@ import { startApi } from '#test/support/api-server.ts'
 
 const container = (more: object) => ({ TaskTemplate: { ContainerSpec: { Image: 'a', ...more } } })
 const volume = container({ Mounts: [{ Type: 'volume', Source: 'data', Target: '/data' }] })
+const folder = container({ Mounts: [{ Type: 'bind', Source: '/srv/db', Target: '/data' }] })
 const hostPort = {
   EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 80, PublishMode: 'host' }] },
 }
@@ -18,12 +19,14 @@ const rejected: readonly [labels: Record<string, string>, spec: object, error: R
   [{ 'mesh.canary': 'auto' }, { Mode: { Global: {} } }, /its mode is global/],
   [{ 'mesh.canary': 'auto' }, hostPort, /mode host/],
   [{ 'mesh.canary': 'auto' }, volume, /both versions would write to the volume data/],
+  [{ 'mesh.canary': 'auto' }, folder, /both versions would write to \/srv\/db/],
   [{ 'mesh.sleep': '0s' }, {}, /at least 1s/],
   [{ 'mesh.sleep': '1m' }, {}, /no traffic could wake it/],
   [{ 'mesh.sleep': '1m' }, hostPort, /mode host/],
   [{ 'mesh.sleep': '1m' }, { EndpointSpec: { Mode: 'dnsrr' } }, /no address while it sleeps/],
   [{ 'mesh.scale': '0-3' }, {}, /mesh.sleep scales to zero/],
   [{ 'mesh.scale': '1-3' }, volume, /its volume data holds data on one node/],
+  [{ 'mesh.scale': '1-3' }, folder, /\/srv\/db holds data on one node/],
   [{ 'mesh.scale': '1-3', 'mesh.scale.requests': '10' }, {}, /protocol=http/],
   [{ 'mesh.rebalance': 'true' }, volume, /have data of their node mounted/],
 ]
@@ -35,6 +38,20 @@ test('a label that cannot work on its service is rejected with the reason', asyn
     assert.match(JSON.stringify(await api.call('POST', '/services/create', body)), error)
   }
   assert.deepEqual(api.mesh.view().catalog.list('service'), [])
+})
+
+test('a folder that is shared, or that several replicas write, allows further tasks', async () => {
+  await using api = await startApi()
+  const shared = { 'mesh.volume.shared': '/data' }
+  const specs = [
+    { Name: 'shared', Labels: { 'mesh.canary': 'auto', ...shared } },
+    { Name: 'pair', Labels: { 'mesh.canary': 'auto' }, Mode: { Replicated: { Replicas: 2 } } },
+    { Name: 'scaled', Labels: { 'mesh.scale': '1-3', 'mesh.scale.cpu': '0.5', ...shared } },
+  ]
+  for (const spec of specs) {
+    const answer = await api.call('POST', '/services/create', { ...spec, ...folder })
+    assert.equal(answer.status, 201, JSON.stringify(answer))
+  }
 })
 
 test('promote and preview need a canary', async () => {
