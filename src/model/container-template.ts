@@ -30,6 +30,9 @@ export interface TemplateContext {
   readonly Task: { readonly ID: string; readonly Name: string; readonly Slot: string }
 }
 
+/** The template that expands to two opening braces. */
+export const quotedBraces = '{{"{{"}}'
+
 /** Swarm's container name, `service.slot.taskid`, which is unique. */
 export const containerName = (task: TaskView): string => `${taskName(task)}.${task.id}`
 

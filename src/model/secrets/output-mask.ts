@@ -2,6 +2,8 @@
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { ContainerSpec } from '../container-spec.ts'
+import { maxLastLineLength } from '../container-status.ts'
+import { quotedBraces } from '../container-template.ts'
 import { keyValueMap } from '../formats/key-value.ts'
 import { dataById } from './data-object.ts'
 import { referencesOf } from './data-reference.ts'
@@ -24,9 +26,10 @@ export class OutputMask {
 
   /** @param secrets - The contents of the task's secrets, by name. */
   constructor(env: readonly string[] = [], secrets: ReadonlyMap<string, string> = new Map()) {
-    const ofVariables = Object.entries(keyValueMap(env)).flatMap(([name, value]) =>
-      formsOf(value, passwordName.test(name)).map((text) => ({ text, mask: `\${${name}}` })),
-    )
+    const ofVariables = Object.entries(keyValueMap(env)).flatMap(([name, template]) => {
+      const value = template.replaceAll(quotedBraces, '{{')
+      return formsOf(value, passwordName.test(name)).map((text) => ({ text, mask: `\${${name}}` }))
+    })
     const ofSecrets = [...secrets].flatMap(([name, value]) =>
       formsOf(value, true).map((text) => ({ text, mask: `\${secret ${name}}` })),
     )
@@ -50,6 +53,10 @@ export class OutputMask {
   }
 }
 
+/** Masks the variables in the last line of a container or of a command in it, which may have been cut. */
+export const maskLastLine = (line: string, env?: readonly string[]): string =>
+  new OutputMask(env).apply(line, line.length === maxLastLineLength)
+
 /** Returns the mask for the variables and the secrets of a container. It needs the catalog of a manager. */
 export function outputMaskOf(catalog: CatalogReader, spec: ContainerSpec): OutputMask {
   const secrets = referencesOf(spec)
@@ -61,7 +68,9 @@ export function outputMaskOf(catalog: CatalogReader, spec: ContainerSpec): Outpu
   return new OutputMask(spec.Env, new Map(secrets))
 }
 
-const passwordInUrl = /:([^\s:/@][^\s/@]*)@/g
+const passwordInUrl = /:([^\s:/@][^\s/@]{0,1024})@/g
+/** People paste passwords with `/` and `@` into a URL, and the program's complaint then quotes them. */
+const unescapedPasswordInUrl = /:\/\/[^\s:/@]{0,256}:([^\s,]{1,256})@/g
 const assignment = /([\w.-]{1,64})["']?\s?[=:]\s?["']?([^\s"';&,]+)/g
 
 /** Lists what a program may print of a value: its lines and the passwords within it, also as in a URL or in JSON. */
@@ -70,10 +79,10 @@ function formsOf(value: string, isPassword: boolean): string[] {
   const minLineLength =
     isPassword && lines.filter(Boolean).length === 1 ? minPasswordLength : minValueLength
 
-  const inUrls = [...value.matchAll(passwordInUrl)].flatMap(([, it = '']) => [
-    it,
-    percentDecoded(it),
-  ])
+  const inUrls = [
+    ...value.matchAll(passwordInUrl),
+    ...value.matchAll(unescapedPasswordInUrl),
+  ].flatMap(([, it = '']) => [it, percentDecoded(it)])
   const assigned = [...value.matchAll(assignment)].flatMap(([, name = '', it = '']) =>
     passwordName.test(name) ? it : [],
   )

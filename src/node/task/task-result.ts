@@ -1,5 +1,5 @@
-import { maxLastLineLength, type ContainerStatus } from '#model/container-status.ts'
-import { OutputMask } from '#model/secrets/output-mask.ts'
+import type { ContainerStatus } from '#model/container-status.ts'
+import { maskLastLine } from '#model/secrets/output-mask.ts'
 import type { TaskErrorCode } from '#model/observed.ts'
 import { withRemedy, type Cause } from '#mesh/base/mesh-error.ts'
 
@@ -71,12 +71,10 @@ export function withMaskedOutput(
   env?: readonly string[],
 ): ContainerStatus {
   const { lastLine, healthOutput } = container
-  const masked = (line: string): string =>
-    new OutputMask(env).apply(line, line.length === maxLastLineLength)
   return {
     ...container,
-    ...(lastLine !== undefined && { lastLine: masked(lastLine) }),
-    ...(healthOutput !== undefined && { healthOutput: masked(healthOutput) }),
+    ...(lastLine !== undefined && { lastLine: maskLastLine(lastLine, env) }),
+    ...(healthOutput !== undefined && { healthOutput: maskLastLine(healthOutput, env) }),
   }
 }
 

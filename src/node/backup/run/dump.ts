@@ -5,6 +5,7 @@ import { gunzipSync, zstdDecompressSync } from 'node:zlib'
 import { sleep } from '#mesh/base/clock.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import type { BackupRun } from '#model/backup/repository.ts'
+import { maskLastLine } from '#model/secrets/output-mask.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { volumesOfTask, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
@@ -129,7 +130,7 @@ async function runDump(
   const code = await dump.exitCode()
   // As in a task's status, the output of a task with secrets is withheld.
   const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
-  const detail = line === null ? '' : `: ${line}`
+  const detail = line === null ? '' : `: ${maskLastLine(line, task.spec.env)}`
   if (code !== 0) {
     return backupFault(
       `mesh.backup.dump exited with ${code}${detail}`,

@@ -7,6 +7,7 @@ import type { RunResult } from '#model/backup/run-record.ts'
 import { containsPath } from '#model/formats/posix-path.ts'
 import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
+import { maskLastLine } from '#model/secrets/output-mask.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { idRangeOf } from '../../containers/engine-volumes.ts'
@@ -132,7 +133,7 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
     { ...check, Command, mounts },
     limit.signal,
   )
-  if (code !== 0) {
-    throw backupFault(`mesh.backup.verify exited with ${code}${line === null ? '' : `: ${line}`}`)
-  }
+  if (code === 0) return
+  const detail = line === null ? '' : `: ${maskLastLine(line, check.Env)}`
+  throw backupFault(`mesh.backup.verify exited with ${code}${detail}`)
 }

@@ -1,11 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { OutputMask } from '#model/secrets/output-mask.ts'
+import { maskLastLine, OutputMask } from '#model/secrets/output-mask.ts'
 
 for (const [variable, printed, masked] of [
   ['URL=postgres://app:horse@db', 'no route to postgres://app:horse@db', 'no route to ${URL}'],
   ['URL=postgres://app:horse@db', 'wrong password horse', 'wrong password ${URL}'],
   ['URL=postgres://app:a%2Fb@db', 'wrong password a/b', 'wrong password ${URL}'],
+  ['URL=postgres://app:ab/cd@db/x', 'wrong password ab/cd', 'wrong password ${URL}'],
+  ['URL=redis://:p@ssword@cache', 'wrong password p@ssword', 'wrong password ${URL}'],
+  ['DB_PASS=a{{"{{"}}horse', 'wrong password a{{horse', 'wrong password ${DB_PASS}'],
   ['DSN=host=db password=horse', '{"password":"horse"}', '{"password":"${DSN}"}'],
   ['LOGIN=correct horse', 'GET /?p=correct%20horse', 'GET /?p=${LOGIN}'],
   ['LOGIN=say "horse"', '{"login":"say \\"horse\\""}', '{"login":"${LOGIN}"}'],
@@ -30,4 +33,9 @@ test('a secret is masked without its line end, and line by line', () => {
 test('the longest value wins, so that no rest of it stays', () => {
   const mask = new OutputMask(['USER=correct', 'LOGIN=correct-horse'])
   assert.equal(mask.apply('correct-horse, correct'), '${LOGIN}, ${USER}')
+})
+
+test('a last line that was cut within a value keeps none of it', () => {
+  const start = '.'.repeat(193)
+  assert.equal(maskLastLine(`${start}correct`, ['PW=correct-horse']), `${start}\${PW}`)
 })
