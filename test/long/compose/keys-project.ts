@@ -29,7 +29,7 @@ services:
     init: true
     isolation: default
     platform: linux/${process.arch === 'arm64' ? 'arm64' : 'amd64'}
-    environment: { SET: 'a b', EMPTY: '', UNSET: , BRACES: '{{.Name}}', QUOTED: '{{"a"}}', DOLLAR: '$$HOME' }
+    environment: { SET: 'a b', EMPTY: '', UNSET: , BRACES: '{{.Name}}', SLOT: '{{.Task.Slot}}', DOLLAR: '$$HOME' }
     env_file: service.env
     stdin_open: true
     tty: true
@@ -139,7 +139,7 @@ const probes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     hostname: 'hostname',
     init: 'cat /proc/1/comm',
     environment: "env | grep '^SET\\|^EMPTY\\|^UNSET\\|^BRACES\\|^DOLLAR\\|^FROM_FILE' | sort",
-    'variable that is a template': 'echo $QUOTED',
+    'variable that is a template': 'echo $SLOT',
     labels: '{{index .Config.Labels "from.file"}}',
     terminal: '{{.Config.Tty}} {{.Config.OpenStdin}}',
     stop_grace_period: '{{json .Config.StopTimeout}}',

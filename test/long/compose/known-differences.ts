@@ -59,7 +59,11 @@ export const keyDifferences: KnownDifferences = {
     'HOME HOSTNAME PATH',
     'HOME HOSTNAME MESH_NODE MESH_SERVICE MESH_SLOT MESH_TASK PATH',
   ],
-  'variable that is a template': ['A variable is a valid Go template', '{{"a"}}', 'a'],
+  'variable that is a template': [
+    'A variable has `{{.Task.Slot}}` or the like',
+    '{{.Task.Slot}}',
+    '1',
+  ],
   'default log': ['No `logging`', '{json-file map[]}', '{json-file map[max-file:5 max-size:20m]}'],
   'name of a container': ['A name such as `shop-web-1`', 'ok', 'no'],
   'addresses of a scaled service': ['The name of a scaled service', '2', '1'],

@@ -1,5 +1,5 @@
 // Names and values that Compose takes and the Swarm API refuses, rewritten so that the API takes them.
-import { validateTemplate } from '#model/container-template.ts'
+import { quotedBraces, validateTemplate } from '#model/container-template.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { positionOf } from '../schema/shape.ts'
@@ -32,6 +32,8 @@ export function checkNames(
 }
 
 const taskField = /\.(?:Service|Node|Task)\b/
+/** Swarm's ways to pass braces on, such as `{{"{{"}}`. */
+const bracesInString = /\{\{[-\s]*["`][^"`{}]*[{}]/
 
 /**
  * Returns the service's variables as templates. A value with braces that are meant for the program
@@ -45,13 +47,22 @@ export function environmentTemplates(
 ): string[] {
   return Object.entries(service.environment ?? {}).map(([name, value]) => {
     if (value === null) return name
-    if (validateTemplate(value) === null) return `${name}=${value}`
+    const isValid = validateTemplate(value) === null
+    const isForSwarm = project.isSwarmCompatible || taskField.test(value)
+    if (!value.includes('{{') || (isValid && (isForSwarm || bracesInString.test(value)))) {
+      return `${name}=${value}`
+    }
+
     const own = positionOf(service.environment ?? service, name)
     const at = own.line > 0 ? own : positionOf(service)
     const problem = `the value of ${name} is not a valid template`
-    if (project.isSwarmCompatible || taskField.test(value)) {
-      diagnostics.error(at, `${problem}; write {{"{{"}} for two braces`)
-    } else diagnostics.warn(at, `${problem}, so the container gets it as written`)
-    return `${name}=${value.replaceAll('{{', '{{"{{"}}')}`
+    if (isValid) {
+      diagnostics.warnOfDifference(
+        at,
+        `the value of ${name} stays as written, while docker stack expands it as a template`,
+      )
+    } else if (isForSwarm) diagnostics.error(at, `${problem}; write ${quotedBraces} for two braces`)
+    else diagnostics.warn(at, `${problem}, so the container gets it as written`)
+    return `${name}=${value.replaceAll('{{', quotedBraces)}`
   })
 }

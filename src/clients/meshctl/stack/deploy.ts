@@ -103,7 +103,7 @@ export async function deployStack(
   const shown = lines.length > 0 ? [...mountLines, ...lines] : ['no changes']
   if (isDryRun || !wait.isQuiet) io.out(`${shown.join('\n')}\n`)
   const restartNote = describeDefaultRestart(plan.services)
-  if (restartNote !== null && !wait.isQuiet) io.out(`${restartNote}\n`)
+  if (restartNote !== null) io[wait.isQuiet ? 'err' : 'out'](`${restartNote}\n`)
   const risks = [...mounts.risks, ...(await findPortRisks(session, stack, plan, state))]
   const style = { listsOn: 'out', risks } as const
   if (!(await checkChange(session, proposalOf(plan, prunes), options, style))) return

@@ -51,6 +51,31 @@ for (const value of ['Dear {{ user }}', '{{range .Items}}{{.}}{{end}}', '{{{{{hi
   })
 }
 
+for (const [value, inCompose, inSwarm] of [
+  ['pass{{1}}word', 'pass{{1}}word', 'pass1word'],
+  ['Hello {{/* name */}}', 'Hello {{/* name */}}', 'Hello '],
+  ['n{{.Task.Slot}}', 'n2', 'n2'],
+  ['{{"{{"}}.Name}}', '{{.Name}}', '{{.Name}}'],
+  ['{{`{{.Name}}`}}', '{{.Name}}', '{{.Name}}'],
+]) {
+  test(`the valid template ${value} arrives as ${inCompose}`, () => {
+    const context = {
+      Service: { Labels: {} },
+      Node: { Platform: {} },
+      Task: { Slot: '2' },
+    } as TemplateContext
+    const received = [false, true].map((isSwarmCompatible) => {
+      const loaded = load(withService(`environment: {V: '${value}'}`), { isSwarmCompatible })
+      const [template = ''] = specOf(loaded).TaskTemplate.ContainerSpec.Env ?? []
+      return expandTemplate(template, context)
+    })
+    assert.deepEqual(
+      received,
+      [inCompose, inSwarm].map((it) => ({ kind: 'text', text: `V=${it}` })),
+    )
+  })
+}
+
 test('a build argument without a value takes that of the variable, or is left out', () => {
   const loaded = load(withService('build: {args: [SET, UNSET]}'), { env: { SET: '1' } })
   assert.deepEqual((serviceOf(loaded)['build'] as { args: unknown }).args, { SET: '1' })

@@ -98,6 +98,8 @@ test('errors and a dry run change nothing', async () => {
     out,
     /^create network s_default\ncreate secret s_p\ncreate service s_a\n.*`restart: always`: s_a\n$/,
   )
+  const quiet = await deploy(server, file, ['--dry-run', '--quiet'], { env: { P: 'hidden' } })
+  assert.match(quiet.err, /`restart: always`: s_a\n/)
   assert.equal(server.mesh.view().catalog.index, index)
 })
 
