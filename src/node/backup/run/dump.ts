@@ -94,7 +94,7 @@ export async function writeDump(
  * Runs the dump command once, with its output in the file `path`. Returns the failure of the
  * command, or null. Any other failure is thrown.
  */
-async function runDump(
+export async function runDump(
   task: TaskView,
   command: string,
   path: string,
