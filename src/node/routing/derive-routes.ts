@@ -16,7 +16,7 @@ import { addressFrom, nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClientAddressMode, ClusterView } from '#model/observed.ts'
 import { findReservedUse } from '#model/published-ports.ts'
 import { ingressPortsOf, servingById, type PortView, type ServiceView } from '#model/service.ts'
-import { portKey, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
+import { portKey, portsOfRecord, portsOfTask, type TaskPorts } from '#model/task-ports.ts'
 import { hasEnded, taskById, tasksOfNode, tasksOfService } from '#model/task.ts'
 import { hostRemedies } from '#model/remedies.ts'
 import {
@@ -306,7 +306,9 @@ function deriveListener(
   const closed: Endpoint[] = []
   let transparentTasks = 0
   for (const task of serving) {
-    const { targetPort, proxyProtocol } = task.ports.mappings.get(key) ?? current
+    const own = task.ports.mappings.get(key)
+    if (own === undefined && isOnlyRouted(task.ports, port.targetPort)) continue
+    const { targetPort, proxyProtocol } = own ?? current
     if (portsOfRecord(task.record).targets[targetPort] === undefined) continue
     const endpoint = {
       ...task.endpoint,
@@ -335,6 +337,14 @@ function deriveListener(
     }),
   }
 }
+
+/**
+ * Whether only routes lead to a port of a task. It may rely on their guards, so a port that is published
+ * for its successor must not reach it.
+ */
+const isOnlyRouted = ({ routes, mappings }: TaskPorts, port: number): boolean =>
+  [...routes.values()].some(({ TargetPort }) => TargetPort === port) &&
+  ![...mappings.values()].some(({ targetPort }) => targetPort === port)
 
 function clientAddressMode(
   options: IngressOptions,

@@ -6,6 +6,7 @@ import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import type { UpdateConfig } from '#model/docker.ts'
 import { isGuard } from '#model/edge/middleware.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { deriveRoutes } from '#test/support/derive-tables.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 type Labels = Record<string, string>
@@ -155,6 +156,47 @@ test('a write that replaces no task removes the guard at once', () => {
   const cluster = deployed(traefik(guardedSite))
   cluster.patchSpec('web', { Labels: traefik(site) })
   assert.deepEqual(routersOf(cluster), ['site'])
+})
+
+const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] }
+
+/** Lists the tasks to which the published port leads. */
+function publishedTasksOf({ view }: FakeCluster): string[] {
+  const { listeners } = deriveRoutes({ view, self: idOf('n1'), version: 1 })
+  const { endpoints } = listeners.find(({ port }) => port === 8080) ?? assert.fail()
+  return endpoints.map(({ task }) => task)
+}
+
+for (const [name, Labels] of [
+  ['stays', traefik(guardedSite)],
+  ['loses its password', traefik(site)],
+  ['is removed', {}],
+] as const) {
+  test(`a new published port leads only to the new version, if the guarded route ${name}`, () => {
+    const cluster = deployed(traefik(guardedSite))
+    const [old] = cluster.running
+    cluster.patchSpec('web', {
+      Labels,
+      EndpointSpec,
+      TaskTemplate: { ContainerSpec: { Image: 'v2' } },
+    })
+
+    for (let round = 0; round < 20; round++) {
+      assert.ok(old && !publishedTasksOf(cluster).includes(old.id))
+      cluster.pass()
+      cluster.runAgents()
+      cluster.advance(1000)
+    }
+    assert.equal(publishedTasksOf(cluster).length, 1)
+  })
+}
+
+test('a port that is published without a new version leads to the running task', () => {
+  const cluster = deployed(traefik(guardedSite))
+  const before = cluster.running.map(({ id }) => id)
+  cluster.patchSpec('web', { EndpointSpec })
+  cluster.pass()
+  assert.deepEqual(publishedTasksOf(cluster), before)
 })
 
 for (const FailureAction of ['pause', 'rollback'] as const) {
