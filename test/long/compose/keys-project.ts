@@ -24,7 +24,7 @@ services:
     entrypoint: [env, FROM_ENTRYPOINT=1]
     user: '1000:1001'
     group_add: ['2000']
-    working_dir: /work/here
+    working_dir: /srv/here
     hostname: box
     init: true
     isolation: default
