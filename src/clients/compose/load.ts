@@ -19,7 +19,7 @@ import {
 import { readEnvFile } from './syntax/env-file.ts'
 import { interpolate, type VariableLookup } from './syntax/interpolate.ts'
 import { directoryOf, resolvePath } from '#model/formats/posix-path.ts'
-import { parseYaml, type YamlValue } from '#model/formats/yaml-tree.ts'
+import { InvalidYamlError, parseYaml, type YamlValue } from '#model/formats/yaml-tree.ts'
 
 /** What to load, and the environment in which to load it. */
 export interface LoadOptions {
@@ -175,7 +175,7 @@ class ProjectLoader {
     const given = this.#options.name ?? scope.lookup('COMPOSE_PROJECT_NAME')
     if (given) return given
     const written = files
-      .flatMap((file) => parseYaml(file, this.#read(file, null)))
+      .flatMap((file) => parseFile(file, this.#read(file, null)))
       .map((document) => (document.kind === 'mapping' ? document.entries.get('name') : undefined))
       .findLast((value) => value !== undefined)
     const name = written?.kind === 'string' ? interpolate(written.text, written.at, scope) : ''
@@ -258,7 +258,7 @@ class ProjectLoader {
   }
 
   #parse(file: string, scope: FileScope, from: SourcePosition | null): YamlValue[] {
-    return parseYaml(file, this.#read(file, from), (text, at) => {
+    return parseFile(file, this.#read(file, from), (text, at) => {
       if (this.#options.skipsInterpolation === true) return text
       return this.#diagnostics.attempt(() => interpolate(text, at, scope)) ?? text
     })
@@ -276,3 +276,13 @@ const mergeScope = (scope: FileScope, isBetweenFiles: boolean): MergeScope => ({
   ...scope,
   isBetweenFiles,
 })
+
+/** Parses a file's documents, and rejects it as an invalid value if it is not valid YAML. */
+const parseFile: typeof parseYaml = (...args) => {
+  try {
+    return parseYaml(...args)
+  } catch (error) {
+    if (error instanceof InvalidYamlError) reject(error.at, error.message)
+    throw error
+  }
+}

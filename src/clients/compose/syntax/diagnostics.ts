@@ -1,5 +1,5 @@
 // Errors and warnings about Compose files, with their position.
-import { InvalidYamlError, type SourcePosition } from '#model/formats/yaml-tree.ts'
+import type { SourcePosition } from '#model/formats/yaml-tree.ts'
 
 export type { SourcePosition }
 
@@ -71,7 +71,7 @@ export class Diagnostics {
     try {
       return read()
     } catch (error) {
-      if (!(error instanceof InvalidValueError || error instanceof InvalidYamlError)) throw error
+      if (!(error instanceof InvalidValueError)) throw error
       this.error(error.at, error.message)
       return undefined
     }
