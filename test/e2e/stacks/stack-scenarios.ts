@@ -98,17 +98,18 @@ const example: Scenario = {
     )
     assert.match(await docker('stack', 'services', 'notes'), /notes_migrate +replicated job/)
 
-    const specsOf = async () =>
-      (await servicesOf(fixture, 'notes')).map(({ Spec, JobStatus }) => [
-        Spec,
-        JobStatus?.JobIteration,
-      ])
-    const before = await specsOf()
+    const before = await servicesOf(fixture, 'notes')
+    // The Docker CLI has not recorded what depends on what.
     assert.match(
       await ok(n3, 'stack', 'deploy', ...ordered),
-      /^no changes\n[^]*stack notes converged/,
+      /^(?:update service notes_\w+\n {2}\+ Labels\.meshd\.stack\.depends-on\n){2}notes_[^]*stack notes converged/,
     )
-    assert.deepEqual(await specsOf(), before)
+    for (const { ID, Spec, JobStatus } of await servicesOf(fixture, 'notes')) {
+      const former = before.find((it) => it.ID === ID) ?? assert.fail(Spec.Name)
+      assert.ok(isSameContainer(former.Spec.TaskTemplate, Spec.TaskTemplate), Spec.Name)
+      assert.deepEqual(JobStatus?.JobIteration, former.JobStatus?.JobIteration)
+    }
+    assert.match(await ok(n3, 'stack', 'deploy', '--dry-run', ...ordered), /^no changes/)
     const untouched = async () =>
       idsOf([
         ...(await runningTasksOf(fixture, 'notes_db')),
