@@ -12,8 +12,9 @@ test('an image is needed while a listed backup or a restore point names it', () 
   const mesh = new FakeMesh(systemClock)
   const put = (kind: string, id: string, body: object) =>
     mesh.apply([{ kind: 'create', object: { kind, id, claims: [], body: toJson(body) } }])
-  for (const Digest of ['1', '2', '3'].map(digestOf))
+  for (const Digest of ['1', '2', '3'].map(digestOf)) {
     put('image', Digest, { Name: 'shop:1', Digest })
+  }
 
   put('backup-repository', 'local/data', {
     Backups: [{ ID: 'a', AtMs: 0, ImageSet: 'a' }],
