@@ -214,7 +214,7 @@ test('a deploy without --build keeps the build of its stack, also for a new work
 
   assert.match(
     await deployServices(cluster, extended, 'live'),
-    /^warning: .* keeps app:latest@\w{12}; --resolve-image always takes the newer .*\n$/,
+    /^warning: .* keeps app:latest@\w{12}; --resolve-image always takes the newer .*\nnot restarted .*: live_mail\n$/,
   )
   assert.deepEqual(await liveImages(), [released, released, released])
 
