@@ -15,7 +15,7 @@ import {
   describeOmitted,
   describeSetAside,
   readRestorePoint,
-} from './restore-point.ts'
+} from '../../api-client/restore-point.ts'
 import {
   defaultTimeoutMs,
   nullIfTransient,

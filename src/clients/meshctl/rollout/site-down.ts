@@ -6,7 +6,7 @@ import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { CommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { offerDataRollback, readRestorePoint } from './restore-point.ts'
+import { offerDataRollback, readRestorePoint } from '../../api-client/restore-point.ts'
 
 /**
  * Puts the outage, the way back and the age of the last backup into the first line of `failure`.

@@ -10,7 +10,7 @@ import {
   nullWithoutRestorePoint,
   offerDataRollback,
   readRestorePoint,
-} from '../rollout/restore-point.ts'
+} from '../../api-client/restore-point.ts'
 import { nullIfTransient } from '../rollout/wait.ts'
 import type { Session } from '../session/session.ts'
 import type { StackWaitView } from './rollout-view.ts'

@@ -10,7 +10,7 @@ import {
 import { checkChange } from '../access/check.ts'
 import { converge } from '../rollout/converge.ts'
 import { rollBackWithData, type RollbackFlags } from '../rollout/data-rollback.ts'
-import { offerDataRollback, readRestorePoint } from '../rollout/restore-point.ts'
+import { offerDataRollback, readRestorePoint } from '../../api-client/restore-point.ts'
 import { waitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { confirm, forEachItem, printWarnings, type Session } from '../session/session.ts'

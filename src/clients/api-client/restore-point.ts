@@ -3,8 +3,8 @@ import { describeObstacle } from '#model/diagnosis/restore-point-rules.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { RestorePointReport } from '#model/responses/restore-points.ts'
-import { refusalOf } from '../../api-client/client-error.ts'
-import type { Session } from '../session/session.ts'
+import { refusalOf } from './client-error.ts'
+import type { MeshClient } from './mesh-client.ts'
 
 /** Turns "there is none" into null. A manager of the previous release refuses the request to a releaser. */
 export function nullWithoutRestorePoint(error: unknown): null {
@@ -14,7 +14,7 @@ export function nullWithoutRestorePoint(error: unknown): null {
 
 /** Reads the restore point of a stack by its name, or that of a service by its id. Null if there is none. */
 export const readRestorePoint = (
-  { client }: Session,
+  { client }: { readonly client: MeshClient },
   owner: string,
 ): Promise<RestorePointReport | null> =>
   client.call('GET /mesh/restore-points/{}', owner).catch(nullWithoutRestorePoint)
