@@ -32,8 +32,6 @@ export interface VolumeUser extends ForeignWriter {
 export interface AnonymousVolumeSource {
   readonly containerId: string
   readonly mount: Mount
-  /** The epoch that the kept volume is about to get. */
-  readonly epoch: number
   /** The folder beside `_data` for files that the kept volume already has. */
   readonly setAsideAs: string
 }

@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { z } from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { originPath } from '../containers/docker/anonymous-volumes.ts'
 import { planFinalCopy, takeBaseline, type CopyBaseline } from '../copy/changed-files.ts'
 import { copyFault, diskUsage, removeTree, syncFileSystem } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
@@ -143,9 +142,6 @@ export class FolderCopy {
       if (!isSetAside) await rename(this.live, aside)
       await rename(this.data, this.live)
     }
-
-    // As after any restore, the data belongs to the image of its next task.
-    await rm(originPath(this.#paths), { force: true })
 
     // The marker names the folder that had the data, and an empty folder in its place would be a fault.
     const marker = await readMarkerFile(this.#paths)

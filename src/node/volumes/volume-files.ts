@@ -107,6 +107,11 @@ export async function replaceFile(path: string, line: string): Promise<void> {
   const temporary = `${path}.new`
   await writeFile(temporary, `${line}\n`, { mode: 0o600, flush: true })
   await rename(temporary, path)
-  await using directory = await open(dirname(path), 'r')
-  await directory.sync()
+  await syncFolder(dirname(path))
+}
+
+/** Flushes the entries of a folder, as after a rename. It does not wait for the content of any file. */
+export async function syncFolder(path: string): Promise<void> {
+  await using folder = await open(path, 'r')
+  await folder.sync()
 }

@@ -403,7 +403,6 @@ export class VolumeKeeper implements TaskVolumes {
       await volumes.takeOver?.({
         containerId,
         mount,
-        epoch,
         setAsideAs: `replaced-${clock.nowMs()}`,
       })
     }

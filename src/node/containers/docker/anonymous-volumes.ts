@@ -1,12 +1,10 @@
 // The node's part in keeping anonymous volumes: it takes over the files of a running task, and keeps
 // such a volume from freezing the code that an image has at its path.
 import { existsSync } from 'node:fs'
-import { readFile, rename } from 'node:fs/promises'
+import { rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
 import QuickLRU from 'quick-lru'
-import * as z from 'zod'
-import { parseJsonObject } from '#mesh/base/json.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
@@ -15,25 +13,16 @@ import { emptyFolder, syncFileSystem } from '../../copy/programs.ts'
 import { setAside } from '../../volumes/set-aside.ts'
 import {
   readMarker,
-  replaceFile,
+  syncFolder,
   volumePaths,
   type VolumePaths,
 } from '../../volumes/volume-files.ts'
+import { readOrigin, writeOrigin, type VolumeOrigin } from '../../volumes/volume-origin.ts'
 import type { ContainerRequest } from '../container-engine.ts'
 import type { AnonymousVolumeSource, EngineVolumes } from '../engine-volumes.ts'
 import type { DockerCalls } from './calls.ts'
 import { anonymousName, type ContainerOwner } from './container-state.ts'
 import { FolderReader, type FolderDigest } from './folder-digest.ts'
-
-/** The file beside a volume's data that says which image has filled it. It counts only in its epoch. */
-const originSchema = z.object({
-  epoch: z.number(),
-  imageId: z.string(),
-  reference: z.string(),
-  content: z.object({ digest: z.string(), files: z.number(), bytes: z.number() }),
-})
-
-type VolumeOrigin = z.infer<typeof originSchema>
 
 /** The image and the mounts of a container, which need not exist yet. */
 interface MountingContainer {
@@ -63,12 +52,6 @@ const neverAborted = new AbortController().signal
 /** Whether a mount stands for an anonymous volume that the engine fills from the image. */
 const isFilledFromImage = ({ VolumeOptions }: Mount): boolean =>
   VolumeOptions?.Labels?.[anonymousPathLabel] !== undefined && VolumeOptions.NoCopy !== true
-
-/** The path of the file that says which image has filled a volume. */
-export const originPath = ({ directory }: VolumePaths): string => join(directory, 'image.json')
-
-const writeOrigin = (paths: VolumePaths, origin: VolumeOrigin): Promise<void> =>
-  replaceFile(originPath(paths), JSON.stringify(origin))
 
 const userOf = ({ Image, Config, HostConfig }: ContainerInspectInfo): MountingContainer => ({
   imageId: Image,
@@ -125,12 +108,12 @@ export class AnonymousVolumes {
       await this.#reader.withContainer(source, () =>
         syncFileSystem(result.paths.data, neverAborted),
       )
-      await writeOrigin(result.paths, result.next)
+      await writeOrigin(result.paths.data, result.next)
     }
   }
 
   /** See `EngineVolumes.takeOver`. The container keeps its mount, which follows the renamed folder. */
-  async takeOver({ containerId, mount, epoch, setAsideAs }: AnonymousVolumeSource): Promise<void> {
+  async takeOver({ containerId, mount, setAsideAs }: AnonymousVolumeSource): Promise<void> {
     const { Source: name = '', Target, VolumeOptions } = mount
     const info = await this.#calls.inspectContainer(containerId)
     const anonymous = info?.Mounts.find(({ Destination }) => cleanPath(Destination) === Target)
@@ -143,12 +126,12 @@ export class AnonymousVolumes {
     const paths = volumePaths(root, name)
     const user = userOf(info)
     const content = await this.#digestOfImage(mount, user)
-    await writeOrigin(paths, { epoch, imageId: user.imageId, reference: user.reference, content })
+    await writeOrigin(from.data, { imageId: user.imageId, reference: user.reference, content })
 
     // No link stays behind, because the engine would follow it when it removes the anonymous volume.
     await setAside(paths, join(paths.directory, setAsideAs), neverAborted)
     await rename(from.data, paths.data)
-    await syncFileSystem(paths.data, neverAborted)
+    for (const { directory } of [paths, from]) await syncFolder(directory)
   }
 
   /** Returns null if the daemon cannot read the engine's data root. */
@@ -156,17 +139,15 @@ export class AnonymousVolumes {
     const paths = volumePaths(await this.#volumes.dataRoot(), mount.Source ?? '')
     const marker = await readMarker(paths).catch(() => null)
     if (marker === null) return null
-    const text = await readFile(originPath(paths), 'utf8').catch(() => '')
-    const stored = originSchema.safeParse(parseJsonObject(text)).data
-    const origin = stored?.epoch === marker.epoch ? stored : undefined
+    const origin = await readOrigin(paths.data)
 
     const { imageId, reference } = user
     const isSameImage = origin?.imageId === imageId
     const content = isSameImage ? origin.content : await this.#digestOfImage(mount, user)
-    const next = { epoch: marker.epoch, imageId, reference, content }
+    const next = { imageId, reference, content }
     const facts = { paths, next, isSameReference: origin?.reference === reference }
 
-    // A volume that is new, or has been moved or restored, belongs to the image of its first task.
+    // A new volume belongs to the image of its first task.
     if (origin !== undefined && origin.content.digest !== content.digest) {
       const present = await this.#digestOfVolume(mount, user, [origin.content, content])
       const isUnwritten = present.files === 0 || present.digest === origin.content.digest
@@ -174,7 +155,7 @@ export class AnonymousVolumes {
         return { ...facts, kind: isUnwritten ? 'unwritten' : 'written' }
       }
     }
-    if (!isSameImage) await writeOrigin(paths, next)
+    if (!isSameImage) await writeOrigin(paths.data, next)
     return { ...facts, kind: 'current' }
   }
 
