@@ -79,6 +79,13 @@ export async function chooseSources(
   if (copy !== undefined && copy.Kind !== 'live' && (copy.Proof ?? 'unproven') === 'unproven') {
     warnings.push(`the time and the content of this copy are as ${copy.Node} states them`)
   }
+  for (const { name, body } of isRenamed ? [] : owners) {
+    for (const part of body.ExcludedParts ?? []) {
+      warnings.push(
+        `${name}/${part} is excluded from backups: it keeps its present files, and another node does not get them`,
+      )
+    }
+  }
   if (leftOut.length > 0) {
     warnings.push(`the task also uses volume ${listOf(leftOut)}, which keeps its present data`)
   }

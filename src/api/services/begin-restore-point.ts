@@ -16,6 +16,7 @@ import {
 } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
+import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import {
   isActive,
@@ -51,6 +52,8 @@ const firstRelease = '1.3'
 const maxSpecsLength = 512 * 1024
 
 const maxVolumes = 32
+
+const excludedReason = 'a label excludes it from backups'
 
 /**
  * Returns the changes that give a stack a restore point for a deploy. There are none if it has no kept data.
@@ -157,11 +160,12 @@ function planRestorePoint(
   const copied = new Map<string, CopiedVolume>()
   const omitted = new Map<string, OmittedData>()
   for (const service of services) {
-    const uses = withKeptFolders(catalog, service, mountsOfSlots(service, writesData)).map(
+    const uses = withKeptFolders(catalog, service, mountsOfSlots(service, writesData)).flatMap(
       (mount) => {
         const volume = volumesNamed(catalog, mount.source).find((it) =>
           it.body.Services.includes(service.name),
         )
+        if (volume && isInExcludedPart({ service, mount }, volume.body)) return []
         return { mount, volume, Reason: findReasonToOmit(context, owner, mount, volume) }
       },
     )
@@ -174,12 +178,17 @@ function planRestorePoint(
       const Reason = own ?? (lacking && `it belongs with ${lacking.mount.source}`)
       if (Reason) omitted.set(mount.source, { Name: mount.source, Reason })
       else if (volume?.home) {
+        const { ExcludedParts } = volume.body
         copied.set(volume.id, {
           ID: volume.id,
           Name: volume.name,
           Home: volume.home,
           Epoch: volume.epoch,
+          ...(ExcludedParts && { ExcludedParts }),
         })
+        for (const Name of (ExcludedParts ?? []).map((part) => `${volume.name}/${part}`)) {
+          omitted.set(Name, { Name, Reason: excludedReason })
+        }
       }
     }
   }
@@ -214,7 +223,7 @@ function findReasonToOmit(
   volume: VolumeView | undefined,
 ): string | null {
   const { catalog, observed } = context.view
-  if (mount.isExcluded) return 'a label excludes it from backups'
+  if (mount.isExcluded) return excludedReason
   if (mount.class === 'shared' || (volume && isOnSharedStorage(volume.body))) {
     return 'it is on shared storage'
   }
@@ -228,7 +237,10 @@ function findReasonToOmit(
     return 'it is being moved or restored'
   }
   const bytes = observed.volumes.get(volume.home)?.get(volume.name)?.sizeBytes ?? 0
-  if (bytes > maxCopiedBytes) return `it has more than ${maxCopiedBytes / 1024 ** 3} GiB`
+  // That size includes the excluded parts. The home measures the rest.
+  if (bytes > maxCopiedBytes && volume.body.ExcludedParts === undefined) {
+    return `it has more than ${maxCopiedBytes / 1024 ** 3} GiB`
+  }
 
   const isTaken = restorePointsOf(catalog).some(
     ([other, point]) =>

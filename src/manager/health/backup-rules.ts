@@ -87,6 +87,8 @@ function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOvervi
 function checkLargeFolders({ view: { catalog, observed } }: Examination): Finding[] {
   const names = backupSubjectsOf(catalog).flatMap(({ volume, settings, isCovered, body }) => {
     if (!volume?.home || !isKeptFolder(volume.name) || !isCovered) return []
+    // The size includes the excluded parts, so only a backup tells whether the rest is too large.
+    if (volume.body.ExcludedParts !== undefined) return []
     const isAsked = settings.include === 'all' || settings.dump !== null
     const bytes = observed.volumes.get(volume.home)?.get(volume.name)?.sizeBytes ?? 0
     const hasFailed = body.Outcomes.backup?.Result === 'failed'

@@ -4,6 +4,7 @@ import type { NodeView } from '#model/node.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
 import { isLaterEntryOf, isNodeLost } from '#model/volumes/copies.ts'
+import { withExcludedParts } from '#model/volumes/excluded-parts.ts'
 import { withoutExpiredMark } from '#model/volumes/forced-recovery.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { deviceInSpecs } from '#model/volumes/users.ts'
@@ -19,6 +20,7 @@ import { withSilentNodes } from './survey.ts'
 export function followRecords(store: HomeStore): void {
   for (const stored of store.volumes.all()) {
     let volume = store.volumes.replace(stored, withDeviceOfSpecs(store, stored.body))
+    volume = store.volumes.replace(volume, withExcludedParts(store.catalog, volume.body))
     if (volume.body.Transfer !== undefined) continue
     volume = store.volumes.replace(volume, withSilentNodes(store, volume))
     volume = store.volumes.replace(volume, withoutExpiredMark(store, volume, store.nowMs))
@@ -33,9 +35,10 @@ export function followRecords(store: HomeStore): void {
 
 /** Returns the volume with the `Device` that the specs of its services name. */
 function withDeviceOfSpecs({ catalog }: HomeReader, volume: Volume): Volume {
-  const { Device: before, ...body } = volume
   const Device = deviceInSpecs(catalog, volume)
-  return Device === before ? volume : { ...body, ...(Device !== undefined && { Device }) }
+  if (Device === volume.Device) return volume
+  const { Device: _before, ...body } = volume
+  return { ...body, ...(Device !== undefined && { Device }) }
 }
 
 /**

@@ -31,7 +31,7 @@ export interface BackupSettings {
   readonly targets: readonly string[] | null
   /** The targets of the mounts whose files are backed up, in the form of `cleanPath`. */
   readonly include: MountTargets
-  /** The targets of the mounts that are in no backup. It wins over `include`. */
+  /** The mounts, and the paths in them, that are in no backup. It wins over `include`. */
   readonly exclude: MountTargets
   readonly keep: KeepPolicy
   readonly method: BackupMethod
@@ -90,7 +90,7 @@ const rows = {
   'mesh.backup.exclude': {
     section,
     description:
-      'Mounts that keep their task on its node, but are not backed up, such as a media library.',
+      'Mounts, or folders in them, that keep their task on its node but are not backed up, such as a media library.',
     ...mountTargets('/media,/downloads'),
   },
   'mesh.backup.keep': {

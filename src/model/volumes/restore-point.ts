@@ -54,6 +54,8 @@ export interface CopiedVolume {
   readonly Name: string
   readonly Home: NodeId
   readonly Epoch: number
+  /** Those of the volume when the restore point began. */
+  readonly ExcludedParts?: readonly string[]
 }
 
 /** Why something cannot be done. `Err` is the text of a node, and so only data. */

@@ -39,6 +39,10 @@ export interface Volume extends TransferFields {
   readonly Device?: string
   /** The path of this kept folder leads to a single file. */
   readonly IsFile?: true
+  /** The paths in it, relative to its top, that no backup and no restore point has. A restore leaves them alone. */
+  readonly ExcludedParts?: readonly string[]
+  /** The paths that were excluded earlier. The restore of a copy that lacks one leaves it alone too. */
+  readonly FormerlyExcludedParts?: readonly string[]
   /** The public key of the secret in the home's marker, and the epoch in which the home reported it. */
   readonly MarkerKey?: { readonly Epoch: number; readonly Key: string }
   /** A home has reported data in it, since an operator last chose to start empty. It may be empty now. */

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import type { Clock } from '#mesh/base/clock.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
+import { pruningTests, type TreeParts } from './exclusions.ts'
 import { copyFault, listing, runCopyProgram, syncFileSystem } from './programs.ts'
 import type { CopyPass } from './rsync.ts'
 
@@ -28,6 +29,12 @@ export interface FinalCopy extends AsyncDisposable {
   readonly passes: ReadonlyMap<CopyPass, string>
   /** The large files of the pass `changed`, for `sendPatch`. */
   readonly largeFiles: readonly string[]
+}
+
+interface WalkOptions {
+  readonly signal: AbortSignal
+  /** The parts of the tree that are not visited. */
+  readonly excluded?: TreeParts
 }
 
 /**
@@ -79,6 +86,7 @@ export async function takeBaseline(
   root: string,
   clock: Clock,
   signal: AbortSignal,
+  excluded: TreeParts = [],
 ): Promise<CopyBaseline> {
   const clockOffsetMs = clock.nowMs() - clock.monotonicMs()
   let hasStepped = false
@@ -94,7 +102,7 @@ export async function takeBaseline(
   await syncFileSystem(root, signal)
   const directories = new Set<string>()
   // find exits with 1 if a directory disappears meanwhile.
-  await walk(root, 'd', { signal, allowedCodes: [1] }, (entry) => {
+  await walk(root, 'd', { signal, excluded, allowedCodes: [1] }, (entry) => {
     if (directories.size < maxDirectories) directories.add(digestOf(entry))
   })
   return Object.assign(scope.move(), { sinceMs, wasClockSet, directories })
@@ -116,7 +124,7 @@ const digestOf = ({ inode, path }: TreeEntry): string =>
 export async function planFinalCopy(
   root: string,
   baseline: CopyBaseline,
-  { signal, isLive = false }: { readonly signal: AbortSignal; readonly isLive?: boolean },
+  { signal, excluded = [], isLive = false }: WalkOptions & { readonly isLive?: boolean },
 ): Promise<FinalCopy> {
   const sinceMs = baseline.wasClockSet() ? -Infinity : baseline.sinceMs
 
@@ -124,7 +132,7 @@ export async function planFinalCopy(
   const isNewAtDepth: boolean[] = []
   const lists = { changed: newList(), 'changed-sparse': newList() }
   const largeFiles: string[] = []
-  await walk(root, 'd,f', { signal, allowedCodes: isLive ? [1] : [] }, (entry) => {
+  await walk(root, 'd,f', { signal, excluded, allowedCodes: isLive ? [1] : [] }, (entry) => {
     const { type, depth, ctimeMs, bytes, isSparse, path } = entry
     if (type === 'd') isNewAtDepth[depth] = !baseline.directories.has(digestOf(entry))
     else if (ctimeMs >= sinceMs || isNewAtDepth[depth - 1]) {
@@ -173,7 +181,7 @@ interface TreeEntry {
 function walk(
   root: string,
   types: string,
-  options: { readonly signal: AbortSignal; readonly allowedCodes?: readonly number[] },
+  { excluded = [], ...options }: WalkOptions & { readonly allowedCodes?: readonly number[] },
   visit: (entry: TreeEntry) => void,
 ): Promise<void> {
   const refused = new AbortController()
@@ -194,7 +202,8 @@ function walk(
   }
 
   const format = String.raw`%y %d %i %C@ %b %s/%P\0`
-  return runCopyProgram('find', [`${root}/`, '-type', types, '-printf', format], {
+  const tests = [...pruningTests(root, excluded), '-type', types]
+  return runCopyProgram('find', [`${root}/`, ...tests, '-printf', format], {
     ...options,
     job: listing(root),
     signal: AbortSignal.any([options.signal, refused.signal]),

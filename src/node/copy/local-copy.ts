@@ -1,6 +1,7 @@
 import { mkdir } from 'node:fs/promises'
 import type { Clock } from '#mesh/base/clock.ts'
 import { planFinalCopy, takeBaseline } from './changed-files.ts'
+import type { TreeParts } from './exclusions.ts'
 import { requireRsync, runPass } from './rsync.ts'
 
 /** A copy on one machine whose first pass is done. */
@@ -24,17 +25,19 @@ export async function preCopy(
   from: string,
   to: string,
   { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
+  excluded: TreeParts = [],
 ): Promise<PreCopy> {
   await requireRsync()
   await mkdir(to, { recursive: true })
   using scope = new DisposableStack()
-  const baseline = scope.use(await takeBaseline(from, clock, signal))
-  await runPass('pre-copy', { folder: from }, to, { signal })
+  const baseline = scope.use(await takeBaseline(from, clock, signal, excluded))
+  await runPass('pre-copy', { folder: from }, to, { signal, excluded })
   return Object.assign(scope.move(), {
     async finish(finalSignal: AbortSignal) {
-      await using final = await planFinalCopy(from, baseline, { signal: finalSignal })
+      const options = { signal: finalSignal, excluded }
+      await using final = await planFinalCopy(from, baseline, options)
       for (const [pass, listPath] of final.passes) {
-        await runPass(pass, { folder: from, listPath }, to, { signal: finalSignal })
+        await runPass(pass, { folder: from, listPath }, to, options)
       }
     },
   })

@@ -5,6 +5,7 @@ import { advise, namedRemedy, type Remedy } from '#model/remedies.ts'
 import { localRemedy } from '../host/system-traits.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
+import { sparingTests, type TreeParts } from './exclusions.ts'
 
 interface CopyProgramOptions {
   readonly signal: AbortSignal
@@ -114,10 +115,15 @@ export async function removeTree(
   })
 }
 
-/** Like `removeTree`, but the folder itself stays. It may be a mount point or a link. */
-export function emptyFolder(path: string, signal: AbortSignal): Promise<void> {
+/** Like `removeTree`, but the folder itself stays, and so do the `spared` parts. It may be a mount point or a link. */
+export function emptyFolder(
+  path: string,
+  signal: AbortSignal,
+  spared: TreeParts = [],
+): Promise<void> {
   const job = { access: 'change', write: [path] } as const
-  return runCopyProgram('find', ['-H', path, '-xdev', '-mindepth', '1', '-delete'], { signal, job })
+  const args = ['-H', path, '-xdev', '-mindepth', '1', ...sparingTests(path, spared), '-delete']
+  return runCopyProgram('find', args, { signal, job })
 }
 
 const maxReserveBytes = 1024 ** 3

@@ -3,6 +3,7 @@ import { dirname } from 'node:path'
 import { isAtLeast } from '#model/backup/programs.ts'
 import type { ProgramPipe } from '../streams/pipe.ts'
 import { blockBytes } from './block-patch.ts'
+import { excludingFilters, sparingFilters, sparingTests, type TreeParts } from './exclusions.ts'
 import { copyFault, runCopyProgram } from './programs.ts'
 import { checkProgram } from './versions.ts'
 
@@ -34,6 +35,10 @@ interface PassOptions {
   readonly isResumed?: boolean
   /** A sibling of `to`. A file with the same size and time there becomes a hard link, which a listed file replaces. */
   readonly linkTo?: string | undefined
+  /** The parts of a local source that the copy lacks. */
+  readonly excluded?: TreeParts | undefined
+  /** The parts of `to` that stay as they are. */
+  readonly spared?: TreeParts | undefined
   /** Receives the bytes of files that this pass has copied so far. */
   readonly onProgress?: ((bytes: number) => void) | undefined
 }
@@ -82,15 +87,16 @@ export async function runPass(
   pass: CopyPass,
   source: CopySource,
   to: string,
-  { signal, onProgress, isLive = pass === 'pre-copy', isResumed = false, linkTo }: PassOptions,
+  options: PassOptions,
 ): Promise<void> {
+  const { signal, onProgress, isLive = pass === 'pre-copy', isResumed = false, linkTo } = options
+  const { excluded = [], spared = [] } = options
+
   // `--inplace` would write through a hard link that the source has split since.
   if ((hasList(pass) || isResumed) && linkTo === undefined) {
     const job = { access: 'change', write: [to] } as const
-    await runCopyProgram('find', [`${to}/`, '!', '-type', 'd', '-links', '+1', '-delete'], {
-      signal,
-      job,
-    })
+    const tests = ['!', '-type', 'd', '-links', '+1', ...sparingTests(to, spared)]
+    await runCopyProgram('find', [`${to}/`, ...tests, '-delete'], { signal, job })
   }
 
   const isRemote = 'pipe' in source
@@ -107,6 +113,9 @@ export async function runPass(
     ...fidelityFlags,
     ...sharedFlags[pass],
     hasList(pass) ? `--files-from=${isRemote ? ':list' : source.listPath}` : '--delete',
+    ...excludingFilters(excluded),
+    ...(excluded.length > 0 && !hasList(pass) ? ['--delete-excluded'] : []),
+    ...sparingFilters(spared),
     // Without root, rsync would otherwise drop owners and devices in silence.
     '--super',
     // Compares nanoseconds, and replaces a directory that has become a file.

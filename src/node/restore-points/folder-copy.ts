@@ -5,6 +5,7 @@ import { z } from 'zod'
 import type { Clock } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { planFinalCopy, takeBaseline, type CopyBaseline } from '../copy/changed-files.ts'
+import { sizeExclusions, type TreeParts } from '../copy/exclusions.ts'
 import { copyFault, diskUsage, removeTree, syncFileSystem } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
 import { unlessMissing } from '../transfer/transfer-files.ts'
@@ -50,8 +51,11 @@ export class FolderCopy {
   readonly #root: string
   protected readonly data: string
   readonly #clock: Clock
+  /** The parts of `live` that are not copied, and that a rollback leaves alone. */
+  readonly #excluded: TreeParts
 
-  constructor(paths: VolumePaths, live: string, clock: Clock) {
+  constructor(paths: VolumePaths, live: string, clock: Clock, excluded: TreeParts = []) {
+    this.#excluded = excluded
     this.#paths = paths
     this.live = live
     this.#root = copyRootOf(paths)
@@ -61,7 +65,7 @@ export class FolderCopy {
 
   /** The space that the live data takes. */
   liveBytes(signal: AbortSignal): Promise<number> {
-    return diskUsage(`${this.live}/`, signal)
+    return diskUsage(`${this.live}/`, signal, sizeExclusions(this.live, this.#excluded))
   }
 
   /** The space that the copy takes now. */
@@ -82,7 +86,7 @@ export class FolderCopy {
       await mkdir(this.data)
     }
 
-    using baseline = await takeBaseline(this.baselineRoot, this.#clock, signal)
+    using baseline = await takeBaseline(this.baselineRoot, this.#clock, signal, this.#excluded)
     const startedMs = this.#clock.monotonicMs()
     if (earlier === null) await this.copyAll(signal)
     else await this.copyChanges(earlier, signal, true)
@@ -157,23 +161,29 @@ export class FolderCopy {
   }
 
   protected copyAll(signal: AbortSignal): Promise<void> {
-    return runPass('pre-copy', { folder: this.live }, this.data, { signal })
+    return runPass('pre-copy', { folder: this.live }, this.data, {
+      signal,
+      excluded: this.#excluded,
+    })
   }
 
   /** Copies the live data. The files that have not changed are shared with the copy, which no task writes to. */
   protected async copyOutgoing(outgoing: string, signal: AbortSignal): Promise<void> {
-    await using changes = await planFinalCopy(this.live, await this.#requireBaseline(), { signal })
+    const options = { signal, excluded: this.#excluded, linkTo: this.data }
+    await using changes = await planFinalCopy(this.live, await this.#requireBaseline(), options)
     for (const [pass, listPath] of [...changes.passes].reverse()) {
-      await runPass(pass, { folder: this.live, listPath }, outgoing, { signal, linkTo: this.data })
+      await runPass(pass, { folder: this.live, listPath }, outgoing, options)
     }
   }
 
   protected async revertChanges(signal: AbortSignal): Promise<void> {
-    await using changes = await planFinalCopy(this.live, await this.#requireBaseline(), { signal })
+    const baseline = await this.#requireBaseline()
+    const spared = this.#excluded
+    await using changes = await planFinalCopy(this.live, baseline, { signal, excluded: spared })
     for (const [pass, listPath] of changes.passes) {
       // A listed file may be new, or have been something else. The last pass corrects that, and allows no error.
       const isLive = pass !== 'rest'
-      await runPass(pass, { folder: this.data, listPath }, this.live, { signal, isLive })
+      await runPass(pass, { folder: this.data, listPath }, this.live, { signal, isLive, spared })
     }
     await syncFileSystem(`${this.live}/`, signal)
   }
@@ -183,14 +193,15 @@ export class FolderCopy {
     signal: AbortSignal,
     isLive: boolean,
   ): Promise<void> {
-    await using changes = await planFinalCopy(this.live, baseline, { signal, isLive })
+    const options = { signal, isLive, excluded: this.#excluded }
+    await using changes = await planFinalCopy(this.live, baseline, options)
     for (const [pass, listPath] of changes.passes) {
-      await runPass(pass, { folder: this.live, listPath }, this.data, { signal, isLive })
+      await runPass(pass, { folder: this.live, listPath }, this.data, options)
     }
   }
 
   async #isFixed(): Promise<boolean> {
-    return this.live !== this.#paths.data || isFixedFolder(this.#paths)
+    return this.live !== this.#paths.data || this.#excluded.length > 0 || isFixedFolder(this.#paths)
   }
 
   /** Ends the validity of the copy. Returns the baseline up to which it is right, or null if nothing of it is. */

@@ -251,7 +251,10 @@ export class RestorePointRunner implements AsyncDisposable {
    *
    * @param isInstalling - `_data` may be missing, because it is being exchanged.
    */
-  async #open({ ID, Name }: CopiedVolume, { isInstalling = false } = {}): Promise<LocalCopy> {
+  async #open(
+    { ID, Name, ExcludedParts }: CopiedVolume,
+    { isInstalling = false } = {},
+  ): Promise<LocalCopy> {
     const { engine, catalog, clock } = this.#deps
     const root = await engine.volumes.dataRoot()
     const paths = volumePaths(root, Name)
@@ -273,7 +276,7 @@ export class RestorePointRunner implements AsyncDisposable {
 
     const Copy =
       folder !== undefined && (await pathKindOf(folder)) === 'file' ? FileCopy : FolderCopy
-    const copy = new Copy(paths, folder ?? paths.data, clock)
+    const copy = new Copy(paths, folder ?? paths.data, clock, ExcludedParts)
     return { id: ID, sources: [Name, folder ?? []].flat(), directory: paths.directory, copy }
   }
 

@@ -35,7 +35,14 @@ import {
 } from '../volumes/volume-files.ts'
 import { identifyData, readFolder } from '../volumes/volume-folder.ts'
 import { prepareKeptFolder, requireEmptyFolder } from './bound-folder.ts'
-import { prepareUndo, replaceData, requireInstallable, undoInstall } from './install.ts'
+import {
+  findSparedParts,
+  prepareUndo,
+  replaceData,
+  requireInstallable,
+  undoInstall,
+  type InstallTarget,
+} from './install.ts'
 import { findSourceCopy } from './source-copy.ts'
 import {
   descriptionSchema,
@@ -544,9 +551,16 @@ export class IncomingTransfer {
   }
 
   async #requireInstallable(parts: readonly Part[]): Promise<void> {
-    for (const part of parts) {
-      await requireInstallable({ ...part, device: await this.#deviceOf(part) }, this.#signal)
-    }
+    for (const part of parts) await requireInstallable(await this.#targetOf(part), this.#signal)
+  }
+
+  async #targetOf(part: Part): Promise<InstallTarget> {
+    const { volume, source, paths } = part
+    const device = await this.#deviceOf(part)
+    // A move brings all of the data.
+    if (source.Kind === 'node') return { paths, device, spared: [] }
+    const spared = await findSparedParts(volume.body, device ?? paths.data, paths.incoming)
+    return { paths, device, spared }
   }
 
   /** Replaces the data of all volumes, or of none. After an abort or a crash, the sweep undoes it. */
@@ -564,14 +578,14 @@ export class IncomingTransfer {
       }
       await requireRealFolder(part)
       await this.#requireUnused(volume)
-      const device = await this.#deviceOf(part)
-      await this.#requireReplaceable(part, device)
+      const target = await this.#targetOf(part)
+      await this.#requireReplaceable(part, target.device)
 
       // The way back needs a copy of each volume of the task, also of one that was empty.
-      const { marker, isOtherFolder } = (await readFolder(paths, device)).record
+      const { marker, isOtherFolder } = (await readFolder(paths, target.device)).record
       const isEmptyKept = parts.length > 1 && marker?.id === volume.id && !isOtherFolder
       const aside = await this.#asidePathOf(part)
-      const undo = await prepareUndo({ paths, device }, aside, signal, isEmptyKept)
+      const undo = await prepareUndo(target, aside, signal, isEmptyKept)
       plans.push({ ...part, undo })
     }
 

@@ -3,6 +3,8 @@ import { access, constants, lstat, mkdir, rename, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { dataRemedies } from '#model/remedies.ts'
+import type { Volume } from '#model/volumes/volume.ts'
+import type { TreeParts } from '../copy/exclusions.ts'
 import { copyFault, diskUsage, removeTree, syncFileSystem, usableBytes } from '../copy/programs.ts'
 import { requireRsync } from '../copy/rsync.ts'
 import { pathKindOf } from '../volumes/kept-folders.ts'
@@ -23,13 +25,39 @@ export interface InstallTarget {
   readonly paths: VolumePaths
   /** A kept folder, or the folder of a volume with `o=bind`. */
   readonly device: string | undefined
+  /** The parts that stay as they are; see `findSparedParts`. */
+  readonly spared: TreeParts
 }
 
 const exists = async (path: string): Promise<boolean> =>
   (await lstat(path).catch(unlessMissing(null))) !== null
 
-const fixedFolderOf = async ({ paths, device }: InstallTarget): Promise<string | undefined> =>
-  device ?? ((await isFixedFolder(paths)) ? paths.data : undefined)
+/** A `_data` with spared parts counts as fixed, because a rename would take them along. */
+const fixedFolderOf = async ({
+  paths,
+  device,
+  spared,
+}: InstallTarget): Promise<string | undefined> =>
+  device ?? (spared.length > 0 || (await isFixedFolder(paths)) ? paths.data : undefined)
+
+/**
+ * Lists the parts of `folder` that the restore of `copy` leaves alone: those that the copy lacks because
+ * they are or were excluded, and those that are excluded now and have data.
+ */
+export async function findSparedParts(
+  { ExcludedParts = [], FormerlyExcludedParts = [] }: Volume,
+  folder: string,
+  copy: string,
+): Promise<string[]> {
+  const spared: string[] = []
+  for (const part of [...ExcludedParts, ...FormerlyExcludedParts]) {
+    const path = join(folder, part)
+    if (!(await exists(path))) continue
+    const isLacking = !(await hasData(join(copy, part)))
+    if (isLacking || (ExcludedParts.includes(part) && (await hasData(path)))) spared.push(part)
+  }
+  return spared
+}
 
 /**
  * Finds what would end the installation into a fixed folder, before any task stops for it.
@@ -49,7 +77,7 @@ export async function requireInstallable(
       dataRemedies.mountWritable,
     )
   })
-  const freedBytes = await requireSpaceForCopy(target.paths, folder, signal)
+  const freedBytes = await requireSpaceForCopy(target.paths, folder, signal, target.spared)
   const missingBytes = (await diskUsage(target.paths.incoming, signal)) - freedBytes
   if (missingBytes > Math.max(0, await usableBytes(folder))) {
     throw copyFault(`the disk of ${folder} has too little space`)
@@ -83,13 +111,14 @@ export async function prepareUndo(
     marker: await readMarkerFile(paths),
     aside: basename(isFilled || (isEmptyKept && !isBroken) ? copy : outgoingPath(paths)),
     ...(path !== undefined && { fixed: { path, identity: await identifyFolder(path) } }),
+    spared: [...target.spared],
   }
 }
 
 /** Sets the present data aside, and puts `incoming` in its place. */
 export async function replaceData(
   paths: VolumePaths,
-  { aside, fixed }: UndoRecord,
+  { aside, fixed, spared }: UndoRecord,
   signal: AbortSignal,
 ): Promise<void> {
   const path = join(paths.directory, aside)
@@ -99,8 +128,8 @@ export async function replaceData(
     await rename(paths.data, path)
     return rename(paths.incoming, paths.data)
   }
-  await copyAside(paths, { folder: fixed.path, path }, signal)
-  await replaceContent(paths.incoming, fixed.path, signal)
+  await copyAside(paths, { folder: fixed.path, path }, signal, spared)
+  await replaceContent(paths.incoming, fixed.path, signal, spared)
 }
 
 /**
@@ -111,7 +140,7 @@ export async function replaceData(
  */
 export async function undoInstall(
   paths: VolumePaths,
-  { marker, aside, fixed }: UndoRecord,
+  { marker, aside, fixed, spared }: UndoRecord,
   signal: AbortSignal,
 ): Promise<boolean> {
   const path = join(paths.directory, aside)
@@ -123,8 +152,8 @@ export async function undoInstall(
     } else {
       if ((await identifyFolder(fixed.path)) !== fixed.identity) return false
       // A file that cannot be deleted may be what has ended the installation. It is then still the former one.
-      await replaceContent(path, fixed.path, signal).catch(() =>
-        copyContent(path, fixed.path, signal),
+      await replaceContent(path, fixed.path, signal, spared).catch(() =>
+        copyContent(path, fixed.path, signal, { spared }),
       )
       await removeTree(paths.incoming, signal)
       await rename(path, paths.incoming)

@@ -122,7 +122,11 @@ async function retireMovedCopy(
   if (marker === null || !isMoved()) return false
   if ((await engine.usersOf([name])).some(({ isWriter }) => isWriter) || !isMoved()) return false
 
-  const path = copyPath(paths, 'old', clock.nowMs())
+  // A restore on another node has not brought the excluded parts there, so this is their only copy.
+  const { ExcludedParts, FormerlyExcludedParts, LastTransfer } =
+    volumeById(view().catalog, marker.id)?.body ?? {}
+  const isOnlyCopy = LastTransfer?.Cause === 'restore' && (ExcludedParts ?? FormerlyExcludedParts)
+  const path = copyPath(paths, isOnlyCopy ? 'kept' : 'old', clock.nowMs())
   // The way back needs a copy of each volume of the task, also of one that was empty.
   const { record } = await readFolder(paths)
   const isEmpty = !record.hasData && !record.isOtherFolder
@@ -133,7 +137,7 @@ async function retireMovedCopy(
 
   const hadData = await setAside(paths, path, signal)
   await rm(paths.marker, { force: true })
-  if (hadData) log.info({ volume: name, path }, 'the old copy is kept for seven days')
+  if (hadData) log.info({ volume: name, path }, 'the old copy is set aside')
   return true
 }
 

@@ -20,6 +20,8 @@ const undoSchema = z.object({
   aside: z.string(),
   /** The folder whose content is replaced, if `_data` is not renamed. */
   fixed: z.object({ path: z.string(), identity: z.string().nullable() }).optional(),
+  /** The parts of that folder which stay as they are. */
+  spared: z.array(z.string()).optional(),
 })
 
 /** What is needed to undo an installation. */

@@ -4,6 +4,7 @@ import { lstat, mkdir, readFile, realpath, rename, rm, stat } from 'node:fs/prom
 import { basename, join } from 'node:path'
 import { humanBytes } from '#model/formats/units.ts'
 import { dataRemedies } from '#model/remedies.ts'
+import { sizeExclusions, type TreeParts } from '../copy/exclusions.ts'
 import {
   copyFault,
   diskUsage,
@@ -48,9 +49,11 @@ export async function requireSpaceForCopy(
   paths: VolumePaths,
   folder: string,
   signal: AbortSignal,
+  excluded?: TreeParts,
 ): Promise<number> {
   if (!(await hasData(folder))) return 0
-  const bytes = await diskUsage(await realpath(folder), signal)
+  const resolved = await realpath(folder)
+  const bytes = await diskUsage(resolved, signal, sizeExclusions(resolved, excluded))
   if (bytes <= (await usableBytes(paths.directory))) return bytes
   throw copyFault(
     `${folder} cannot be renamed, and the disk of ${paths.directory} has no room to keep its ${humanBytes(bytes)}`,
@@ -63,8 +66,13 @@ export async function requireSpaceForCopy(
  *
  * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
  */
-export async function copyContent(from: string, to: string, signal: AbortSignal): Promise<void> {
-  await runPass('pre-copy', { folder: from }, to, { signal, isLive: false })
+export async function copyContent(
+  from: string,
+  to: string,
+  signal: AbortSignal,
+  parts: Readonly<Partial<Record<'excluded' | 'spared', TreeParts | undefined>>> = {},
+): Promise<void> {
+  await runPass('pre-copy', { folder: from }, to, { ...parts, signal, isLive: false })
   await syncFileSystem(`${to}/`, signal)
 }
 
@@ -73,13 +81,14 @@ export async function replaceContent(
   copy: string,
   path: string,
   signal: AbortSignal,
+  spared?: TreeParts,
 ): Promise<void> {
   if ((await pathKindOf(path)) === 'file') {
     await copyKeptFile(fileInCopy(copy, path), path)
     return syncFileSystem(path, signal)
   }
-  await emptyFolder(path, signal)
-  await copyContent(copy, path, signal)
+  await emptyFolder(path, signal, spared)
+  await copyContent(copy, path, signal, { spared })
 }
 
 /** Copies a fixed folder to `path`, which exists only once the copy is complete. */
@@ -87,15 +96,16 @@ export async function copyAside(
   paths: VolumePaths,
   { folder, path }: { readonly folder: string; readonly path: string },
   signal: AbortSignal,
+  excluded?: TreeParts,
 ): Promise<void> {
   const partial = partialCopyPath(paths)
   await removeTree(partial, signal)
-  await requireSpaceForCopy(paths, folder, signal)
+  await requireSpaceForCopy(paths, folder, signal, excluded)
   await mkdir(partial)
   if ((await pathKindOf(folder)) === 'file') {
     await copyKeptFile(await realpath(folder), fileInCopy(partial, folder))
     await syncFileSystem(partial, signal)
-  } else await copyContent(folder, partial, signal)
+  } else await copyContent(folder, partial, signal, { excluded })
   await rename(partial, path)
   await syncFileSystem(path, signal)
 }

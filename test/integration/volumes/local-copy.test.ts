@@ -12,6 +12,7 @@ import { planFinalCopy, takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
 import { removeTree } from '#node/copy/programs.ts'
 import { requireRsync } from '#node/copy/rsync.ts'
+import { readOrigin, writeOrigin } from '#node/volumes/volume-origin.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
 
@@ -28,6 +29,20 @@ test('a copy in two passes equals its source, whatever changed in between', asyn
   changeTree(from)
   await copy.finish(signal)
   assert.deepEqual(describeTree(to), describeTree(from))
+})
+
+test('a copy has the origin of its source', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'copy-'))
+  const from = join(folder.path, 'from')
+  const to = join(folder.path, 'to')
+  await mkdir(from)
+  assert.equal(await readOrigin(from), undefined)
+
+  const content = { digest: 'a', files: 1, bytes: 1 }
+  const origin = { imageId: 'sha256:1', reference: 'app:1', content }
+  await writeOrigin(from, origin)
+  using _copy = await preCopy(from, to, { clock: systemClock, signal })
+  assert.deepEqual(await readOrigin(to), origin)
 })
 
 test('a node without rsync names the package', async (context) => {

@@ -64,15 +64,20 @@ export function excludedMountsOf(catalog: CatalogReader): SkippedMount[] {
     const label = backupSettingsOf(service.labels).isOff
       ? `${backupLabel}=none`
       : `${backupLabel}.exclude`
-    return dataMountsOf(catalog, service)
-      .filter(({ isExcluded }) => isExcluded)
-      .map(({ source, target }) => ({
-        Service: service.name,
-        Mount: source || target,
-        Reason: `it is excluded by ${label}`,
-        Remedy: '',
-        IsExcluded: true as const,
-      }))
+    const excluded = dataMountsOf(catalog, service).flatMap(({ source, target, isExcluded }) => {
+      const parts = volumesNamed(catalog, source)
+        .filter(({ body }) => body.Services.includes(service.name))
+        .flatMap(({ body }) => body.ExcludedParts ?? [])
+        .map((part) => `${source}/${part}`)
+      return isExcluded ? [source || target, ...parts] : parts
+    })
+    return [...new Set(excluded)].map((Mount) => ({
+      Service: service.name,
+      Mount,
+      Reason: `it is excluded by ${label}`,
+      Remedy: '',
+      IsExcluded: true as const,
+    }))
   })
 }
 

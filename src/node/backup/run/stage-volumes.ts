@@ -10,6 +10,7 @@ import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { findDataFault, isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies, namedRemedy } from '#model/remedies.ts'
 import { boundFolderOf, type VolumeUser } from '../../containers/engine-volumes.ts'
+import { literalPattern, sizeExclusions } from '../../copy/exclusions.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, queryTree } from '../../copy/programs.ts'
 import { copyKeptFile, fileInCopy, pathKindOf } from '../../volumes/kept-folders.ts'
@@ -32,6 +33,8 @@ export interface StagedData {
    * show what has changed.
    */
   readonly isLive?: true
+  /** restic's patterns for the excluded parts of live files. */
+  readonly excludes?: readonly string[]
   /** When a dump began. It may lack what was written since. */
   readonly startedAtMs?: number
 }
@@ -129,7 +132,8 @@ async function requireWantedSize(
   { signal }: BackupContext,
 ): Promise<void> {
   if (backupSettingsOf(item.Labels ?? {}).include === 'all') return
-  const bytes = await diskUsage(data, signal, ['--apparent-size'])
+  const flags = ['--apparent-size', ...sizeExclusions(data, volume.body.ExcludedParts)]
+  const bytes = await diskUsage(data, signal, flags)
   if (bytes <= maxUnaskedBytes) return
   throw backupFault(
     `${volume.name} holds ${humanBytes(bytes)}, and no more than ${humanBytes(maxUnaskedBytes)} are uploaded unasked`,
@@ -176,9 +180,19 @@ async function stageAlone(
     (top === data || (await hasFiles(top, context)))
   await requireTaskView(source, isLive ? top : data, context)
   if (methodOf(source) === 'live' && source.volume.name.startsWith('/')) {
-    return { parent: dirname(data), name: basename(data), isLive: true }
+    return stageLive(source, data)
   }
-  return isLive ? { parent: directory, name: '_data', isLive } : null
+  return isLive ? stageLive(source, top) : null
+}
+
+/** Lets restic read a folder itself. As in a copy, an excluded folder is stored without its content. */
+async function stageLive({ volume }: VolumeSource, folder: string): Promise<StagedData> {
+  const excludes: string[] = []
+  for (const part of volume.body.ExcludedParts ?? []) {
+    const path = join(await realpath(folder), part)
+    excludes.push(literalPattern(path) + ((await isRealFolder(path)) ? '/*' : ''))
+  }
+  return { parent: dirname(folder), name: basename(folder), isLive: true, excludes }
 }
 
 /**
@@ -212,8 +226,9 @@ async function copyTogether(
   }
 
   let bytes = 0
-  for (const { data, isFile } of sources) {
-    bytes += await diskUsage(isFile ? data : `${data}/`, context.signal)
+  for (const { volume, data, isFile } of sources) {
+    const flags = sizeExclusions(data, volume.body.ExcludedParts)
+    bytes += await diskUsage(isFile ? data : `${data}/`, context.signal, flags)
   }
   await requireSpace(first.directory, bytes, 'the copy', dataRemedies.freeSpaceOrDump)
 
@@ -223,7 +238,7 @@ async function copyTogether(
     const parent = await createScratch(context, volume.name, 'staged')
     const copy = join(parent, '_data')
     if (isFile) copies.push({ finish: () => copyKeptFile(data, fileInCopy(copy, volume.name)) })
-    else copies.push(scope.use(await preCopy(data, copy, context)))
+    else copies.push(scope.use(await preCopy(data, copy, context, volume.body.ExcludedParts)))
     staged.set(item, { parent, name: '_data' })
   }
 

@@ -110,6 +110,7 @@ async function store(
     return restic.backup({
       cwd: data.parent,
       paths: [data.name],
+      excludes: data.excludes ?? [],
       timeMs,
       isForced: data.isLive !== true,
       tags: [...tags, ...(await contentTags(data, context))],

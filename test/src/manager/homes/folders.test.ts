@@ -6,6 +6,7 @@ import type { Mount } from '#model/container-spec.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { isNewToVolume } from '#model/volumes/foreign-writers.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
+import { volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { HomeCluster, statefulSpec, type StatefulOptions } from './home-cluster.ts'
 
@@ -43,6 +44,39 @@ function setVersion(cluster: HomeCluster, node: string, MeshVersion: string): vo
   cluster.nodeRecords.set(idOf(node), { ...record, description })
   cluster.converge()
 }
+
+describe('mesh.backup.exclude within a kept folder', () => {
+  const label = 'mesh.backup.exclude'
+  const outer = bind('/srv/db')
+  const films = bind('/srv/db/films', { Target: '/films' })
+  const partsOf = ({ view }: HomeCluster) => {
+    const { ExcludedParts, FormerlyExcludedParts } = volumesOf(view.catalog)[0]?.body ?? {}
+    return [ExcludedParts, FormerlyExcludedParts]
+  }
+
+  test('names an inner mount and a path in a mount, and remembers them after the label is gone', () => {
+    const mounts = [outer, films, bind('/mnt/music', { Target: '/data/music' })]
+    const Labels = { [label]: '/films,/films/old,/data/var/cache,/data/music,/elsewhere' }
+    const cluster = withFolder({ mounts: mounts.slice(0, 2), Labels: { [label]: '/films' } })
+    assert.deepEqual(partsOf(cluster), [['films'], undefined])
+    cluster.patchSpec('db', statefulSpec({ mounts, Labels }))
+    cluster.wait(4000)
+    assert.deepEqual(partsOf(cluster), [['films', 'var/cache'], undefined])
+    cluster.patchSpec('db', statefulSpec({ mounts, Labels: {} }))
+    cluster.wait(4000)
+    assert.deepEqual(partsOf(cluster), [undefined, ['films', 'var/cache']])
+  })
+
+  test('leaves out no data that another mount wants, or that a service has not named', () => {
+    const cluster = withFolder(member('shop', outer, { [label]: '/data/films' }))
+    cluster.deploy('subtitles', member('shop', bind('/srv/db/films/text')))
+    cluster.deploy('worker', member('shop', bind('/srv/db/jobs'), { 'mesh.backup': 'none' }))
+    const pages = bind('/srv/db/pages', { ReadOnly: true })
+    cluster.deploy('web', member('shop', pages, { [label]: 'all' }))
+    cluster.wait(4000)
+    assert.equal(partsOf(cluster)[0], undefined)
+  })
+})
 
 describe('a folder of a single replica', () => {
   test('keeps its task through a drain and the loss of its node', () => {
