@@ -19,7 +19,12 @@ import {
 import { readEnvFile } from './syntax/env-file.ts'
 import { interpolate, type VariableLookup } from './syntax/interpolate.ts'
 import { directoryOf, resolvePath } from '#model/formats/posix-path.ts'
-import { InvalidYamlError, parseYaml, type YamlValue } from '#model/formats/yaml-tree.ts'
+import {
+  InvalidYamlError,
+  parseYamlSyntax,
+  type YamlDocuments,
+  type YamlValue,
+} from '#model/formats/yaml-tree.ts'
 
 /** What to load, and the environment in which to load it. */
 export interface LoadOptions {
@@ -85,6 +90,7 @@ class ProjectLoader {
   readonly #options: LoadOptions
   readonly #diagnostics: Diagnostics
   readonly #extensions = new Map<string, Json>()
+  readonly #parsedFiles = new Map<string, YamlDocuments>()
   #fileReads = 0
 
   constructor(options: LoadOptions, diagnostics: Diagnostics) {
@@ -175,7 +181,7 @@ class ProjectLoader {
     const given = this.#options.name ?? scope.lookup('COMPOSE_PROJECT_NAME')
     if (given) return given
     const written = files
-      .flatMap((file) => parseFile(file, this.#read(file, null)))
+      .flatMap((file) => this.#documentsOf(file, null))
       .map((document) => (document.kind === 'mapping' ? document.entries.get('name') : undefined))
       .findLast((value) => value !== undefined)
     const name = written?.kind === 'string' ? interpolate(written.text, written.at, scope) : ''
@@ -258,10 +264,25 @@ class ProjectLoader {
   }
 
   #parse(file: string, scope: FileScope, from: SourcePosition | null): YamlValue[] {
-    return parseFile(file, this.#read(file, from), (text, at) => {
+    return this.#documentsOf(file, from, (text, at) => {
       if (this.#options.skipsInterpolation === true) return text
       return this.#diagnostics.attempt(() => interpolate(text, at, scope)) ?? text
     })
+  }
+
+  /** Returns a file's documents, and rejects it as an invalid value if it is not valid YAML. */
+  #documentsOf(
+    file: string,
+    from: SourcePosition | null,
+    replace?: Parameters<YamlDocuments>[0],
+  ): YamlValue[] {
+    const text = this.#read(file, from)
+    try {
+      return this.#parsedFiles.getOrInsertComputed(file, () => parseYamlSyntax(file, text))(replace)
+    } catch (error) {
+      if (error instanceof InvalidYamlError) reject(error.at, error.message)
+      throw error
+    }
   }
 
   #read(file: string, at: SourcePosition | null): string {
@@ -276,13 +297,3 @@ const mergeScope = (scope: FileScope, isBetweenFiles: boolean): MergeScope => ({
   ...scope,
   isBetweenFiles,
 })
-
-/** Parses a file's documents, and rejects it as an invalid value if it is not valid YAML. */
-const parseFile: typeof parseYaml = (...args) => {
-  try {
-    return parseYaml(...args)
-  } catch (error) {
-    if (error instanceof InvalidYamlError) reject(error.at, error.message)
-    throw error
-  }
-}

@@ -9,7 +9,6 @@ import {
   isSeq,
   LineCounter,
   parseAllDocuments,
-  visit,
   type Alias,
   type Document,
   type Node,
@@ -72,29 +71,32 @@ export type YamlValue =
 /** Replaces the text of a string value. */
 type Interpolator = (text: string, at: SourcePosition) => string
 
+/** Builds the documents of a parsed file. It may be called again, with other variables. */
+export type YamlDocuments = (interpolate?: Interpolator) => YamlValue[]
+
 /**
  * Parses the documents of a file.
  *
  * @throws InvalidYamlError if it is not valid YAML, or expands to too many values.
  */
-export function parseYaml(
-  file: string,
-  text: string,
-  interpolate: Interpolator = (it) => it,
-): YamlValue[] {
+export const parseYaml = (file: string, text: string): YamlValue[] => parseYamlSyntax(file, text)()
+
+/**
+ * The first half of `parseYaml`, which takes most of its time.
+ *
+ * @throws InvalidYamlError from either half.
+ */
+export function parseYamlSyntax(file: string, text: string): YamlDocuments {
   const first = parse(text)
   const { documents, lines, error } = first.error === undefined ? first : (reindent(text) ?? first)
   if (error !== undefined) {
     const { line } = lines.linePos(error.pos[0])
     reject({ file, line, key: '' }, `invalid YAML: ${describeError(error)}`)
   }
-  return documents.map((document) =>
-    new TreeBuilder(document, lines, interpolate).build(document.contents, {
-      file,
-      line: 1,
-      key: '',
-    }),
-  )
+
+  const start = { file, line: 1, key: '' }
+  return (interpolate = (it) => it) =>
+    documents.map((it) => new TreeBuilder(lines, interpolate).build(it.contents, start))
 }
 
 /** Converts a value to JSON. An integer that a number cannot hold becomes a string. */
@@ -118,7 +120,6 @@ export function yamlToJson(value: YamlValue): Json {
 }
 
 function describeError({ code, message }: YAMLError): string {
-  if (code === 'DUPLICATE_KEY') return 'this key is already set'
   if (code === 'RESOURCE_EXHAUSTION') return tooDeep
   // The library quotes the file after a colon.
   return message.split(': ')[0] ?? message
@@ -132,7 +133,8 @@ interface ParsedFile {
 
 function parse(text: string): ParsedFile {
   const lines = new LineCounter()
-  const options = { schema: 'failsafe', lineCounter: lines, prettyErrors: false }
+  // The library compares each key with all others, so `TreeBuilder` finds repeated keys instead.
+  const options = { schema: 'failsafe', lineCounter: lines, prettyErrors: false, uniqueKeys: false }
   const documents = [...parseAllDocuments(text, options)]
   // Go accepts a comment directly after a quote or a bracket.
   const error = documents
@@ -172,24 +174,16 @@ const tooDeep = `nested more than ${maxDepth} levels deep`
 
 class TreeBuilder {
   readonly #targets = new Map<Alias, Node | undefined>()
+  readonly #anchors = new Map<string, Node>()
+  readonly #anchored = new Set<Node>()
   readonly #lines: LineCounter
   readonly #interpolate: Interpolator
   #valueCount = 0
   #characterCount = 0
 
-  constructor(document: Document, lines: LineCounter, interpolate: Interpolator) {
+  constructor(lines: LineCounter, interpolate: Interpolator) {
     this.#lines = lines
     this.#interpolate = interpolate
-    const anchors = new Map<string, Node>()
-    visit(document, {
-      Node: (_key, node, path) => {
-        // A path has a mapping and a pair for each level. `build` refuses what is deeper.
-        if (path.length > 2 * (maxDepth + 2)) return visit.SKIP
-        if (isAlias(node)) this.#targets.set(node, anchors.get(node.source))
-        else if (node.anchor !== undefined) anchors.set(node.anchor, node)
-        return undefined
-      },
-    })
   }
 
   build(written: unknown, position: SourcePosition, depth = 0): YamlValue {
@@ -208,9 +202,17 @@ class TreeBuilder {
     return isScalar(node) ? this.#scalar(node, at) : { kind: 'null', text: '', source: '', at }
   }
 
+  /** Follows an alias. Each node is first met in the order of the file, which decides what an alias means. */
   #resolve(node: unknown, at: SourcePosition): unknown {
-    if (!isAlias(node)) return node
-    return this.#targets.get(node) ?? reject(at, `the anchor &${node.source} is not defined above`)
+    if (isAlias(node)) {
+      const target = this.#targets.getOrInsert(node, this.#anchors.get(node.source))
+      return target ?? reject(at, `the anchor &${node.source} is not defined above`)
+    }
+    if (isNode(node) && node.anchor !== undefined && !this.#anchored.has(node)) {
+      this.#anchored.add(node)
+      this.#anchors.set(node.anchor, node)
+    }
+    return node
   }
 
   /**
@@ -219,10 +221,16 @@ class TreeBuilder {
    */
   #entries(node: YAMLMap, parent: SourcePosition, depth: number): Map<string, YamlValue> {
     const entries = new Map<string, YamlValue>()
+    const ownKeys = new Set<string>()
     for (const pair of node.items) {
       const key = this.#resolve(pair.key, parent)
       if (!isScalar(key)) reject(parent, 'a key must be text; put quotes around a "{{…}}" template')
       const name = key.source ?? ''
+      if (ownKeys.has(name)) {
+        reject(this.#positionOf(pair.key, parent, ''), 'invalid YAML: this key is already set')
+      }
+      ownKeys.add(name)
+
       if (name !== '<<' || key.type !== 'PLAIN') {
         const at = this.#positionOf(pair.key, parent, parent.key ? `${parent.key}.${name}` : name)
         entries.set(name, this.build(pair.value, at, depth + 1))
@@ -244,10 +252,10 @@ class TreeBuilder {
     const source = node.source ?? ''
     const isPlain = node.type === 'PLAIN' && node.tag !== 'tag:yaml.org,2002:str'
     const typed = isPlain ? resolvePlain(source) : null
-    const value = typed ?? { kind: 'string', text: this.#interpolate(source, at) }
+    const value = typed ?? { kind: 'string' as const, text: this.#interpolate(source, at) }
     this.#characterCount += Math.max(source.length, value.text.length)
     if (this.#characterCount > maxCharacters) reject(at, 'the file expands to more than 32 MiB')
-    return { ...value, source, at }
+    return { kind: value.kind, text: value.text, source, at }
   }
 
   #positionOf(node: unknown, parent: SourcePosition, key: string): SourcePosition {
