@@ -1,10 +1,10 @@
 // Bundles the entry scripts with their libraries.
 
 import { EventEmitter } from 'node:events'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { builtinModules, isBuiltin } from 'node:module'
-import { join } from 'node:path'
-import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
+import { join, resolve } from 'node:path'
+import { build, transform, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
 import { buildUi } from '#clients/dashboard/server/build-ui.ts'
 import {
   bundledPath,
@@ -30,6 +30,25 @@ const inFunctionScope: BuildOptions = {
   splitting: false,
   banner: { js: `${commonJsGlobals}\n(function () {` },
   footer: { js: '})();' },
+}
+
+/**
+ * Rewrites each file of meshctl as a script that evaluates to a CommonJS module's function, for
+ * `meshctl/launcher.ts`. esbuild splits only ES modules, and V8 caches only a script after its run.
+ */
+async function rewriteAsScripts({ outputs }: Metafile): Promise<void> {
+  const files = Object.keys(outputs).filter((file) => file.endsWith('.js'))
+  for (const file of files.map((it) => resolve(productRoot, it))) {
+    const { code } = await transform(readFileSync(file), {
+      ...whitespaceOptions,
+      format: 'cjs',
+      supported: { 'dynamic-import': false },
+      define: { 'import.meta.filename': '__filename', 'import.meta.dirname': '__dirname' },
+      banner: '(function (module, require, __filename, __dirname) { "use strict";',
+      footer: '})',
+    })
+    writeFileSync(file, code)
+  }
 }
 
 /**
@@ -107,10 +126,12 @@ const withoutUiBuilder: Plugin = {
   },
 }
 
+const whitespaceOptions = { minifyWhitespace: true, lineLimit: 200 } as const
+
 /** What all scripts of the product have in common. */
 const scriptOptions: BuildOptions = {
-  minifyWhitespace: true,
-  lineLimit: 200,
+  ...whitespaceOptions,
+  splitting: true,
   legalComments: 'linked',
   plugins: [namedDynamicImports, lazyBuiltins, withoutUnusedDockerode, withoutUiBuilder],
   chunkNames: 'lib/[name]-[hash]',
@@ -132,12 +153,13 @@ export async function writeBundle(
   version = productVersion,
 ): Promise<Map<string, Metafile>> {
   const builds = Object.values(entrySources).map(async (source) => {
+    const isMeshctl = source === entrySources.meshctl
     const metafile = await bundleScript(directory, source, {
       ...scriptOptions,
-      // Each file costs meshctl a millisecond. In one file, `import()` still defers evaluation.
-      splitting: source !== entrySources.meshctl,
+      ...(isMeshctl && { chunkNames: 'lib/meshctl-[name]-[hash]', banner: {} }),
       ...(source === entrySources.ingressWorker && inFunctionScope),
     })
+    if (isMeshctl) await rewriteAsScripts(metafile)
     return [source, metafile] as const
   })
   const metafiles = new Map(await Promise.all(builds))
@@ -152,7 +174,7 @@ export async function writeClientBundle(
   version: string,
   polyfills: string,
 ): Promise<void> {
-  const options = { ...scriptOptions, target: 'node22' }
+  const options = { ...scriptOptions, splitting: false, target: 'node22' }
   const builds = [
     bundleScript(directory, entrySources.meshctl, options),
     bundleScript(directory, polyfills, {

@@ -54,12 +54,13 @@ export async function buildRelease(options: ReleaseOptions): Promise<void> {
   const manifest = { name: 'meshd', version, type: 'module', releaseSource: options.source }
   write('package.json', `${JSON.stringify(manifest)}\n`)
   write('LICENSE', readSourceFile('LICENSE'))
+  const scripts = { meshd: entrySources.meshd, meshctl: entrySources.meshctlLauncher }
   for (const program of ['meshd', 'meshctl'] as const) {
     // The checkout's launcher, so that both pass the same flags to Node.
     const launcher = readSourceFile(`bin/${program}`)
       .replace(/^.*bin\/from-npm.*\n/m, '')
       .replace('bin/node', nodePath)
-      .replace(entrySources[program], bundledPath(entrySources[program]))
+      .replace(entrySources[program], bundledPath(scripts[program]))
     write(`bin/${program}`, launcher)
   }
   if (node !== null) linkOrCopy(node, join(directory, nodePath))

@@ -41,14 +41,3 @@ export function addConnectionFlags(command: Command, flags: ConnectionFlags): vo
   }
   for (const child of command.commands) addConnectionFlags(child, flags)
 }
-
-/** Returns the first word of a command line after its connection flags. */
-export function firstWord(args: readonly string[]): string | undefined {
-  const spellings = new Set(connectionOptions.flatMap(spellingsOf))
-  for (let at = 0; at < args.length; at++) {
-    const [name = '', value] = args[at]?.split('=') ?? []
-    if (!spellings.has(name)) return args[at]
-    if (value === undefined) at++
-  }
-  return undefined
-}

@@ -2,6 +2,7 @@
 import { createInterface, type ReadLineOptions } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { assert } from '#mesh/base/assert.ts'
 import type { CliIo } from './session/session.ts'
 import { runMeshctl } from './program.ts'
 
@@ -40,10 +41,20 @@ const io: CliIo = {
   },
 }
 
-const exitCode = await runMeshctl(process.argv.slice(2), io)
-if (exitCode !== 0) process.exitCode = exitCode
+let hasEnded = false
 // Once nothing is pending, skip Node's teardown of the heap, which takes 5 ms.
-process.once('beforeExit', () => process.exit())
+process.once('beforeExit', () => {
+  assert(hasEnded, 'the command waits for something that cannot happen')
+  process.exit()
+})
+void run()
+
+/** Runs the command. A release has this module as a script, which has no top-level `await`. */
+async function run(): Promise<void> {
+  const exitCode = await runMeshctl(process.argv.slice(2), io)
+  if (exitCode !== 0) process.exitCode = exitCode
+  hasEnded = true
+}
 
 /** Fails the command if its output is lost, as on a full disk. A reader such as `head` may close the pipe early. */
 function reportLostOutput({ code, message }: NodeJS.ErrnoException): void {

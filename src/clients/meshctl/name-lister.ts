@@ -1,7 +1,7 @@
 // Lists the names of services, nodes and other objects for shell completion.
 
-import type { Command } from 'commander'
 import type { NameLister } from '#platform/completion/candidates.ts'
+import { commandsByTask } from './overview.ts'
 import type { CliIo } from './session/session.ts'
 
 /** The global flags that select the daemon. */
@@ -12,13 +12,12 @@ const daemonFlags = ['--host', '--context']
  * `<node>` or `<service=replicas>`. A failure gives no names.
  */
 export function nameLister(
-  program: Command,
   io: CliIo,
   run: (args: readonly string[], io: CliIo) => Promise<number>,
 ): NameLister {
   return async (placeholder, flags) => {
     const kind = placeholder.replace(/[|=].*/, '').replace(/^job$/, 'service')
-    if (!program.commands.some((command) => command.name() === kind)) return []
+    if (!Object.values(commandsByTask).flat().includes(kind)) return []
     const daemon = daemonFlags
       .filter((flag) => flags.has(flag))
       .map((flag) => `${flag}=${flags.get(flag)}`)

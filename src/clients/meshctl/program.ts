@@ -1,8 +1,9 @@
 import { Command, CommanderError } from 'commander'
 import { withEscapedControls } from './output/control-characters.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
-import { openClient, type ConnectionFlags, type LocalSession } from './session/connection.ts'
-import { addConnectionFlags, addDockerAliases, firstWord } from './global-flags.ts'
+import type { ConnectionFlags, LocalSession } from './session/connection.ts'
+import { addConnectionFlags, addDockerAliases } from './global-flags.ts'
+import { commandWords, completedWords } from './command-words.ts'
 import { exitCodes, ExitStatus, formatError, toCommandError } from './session/command-error.ts'
 import { overview } from './overview.ts'
 import { nameLister } from './name-lister.ts'
@@ -37,8 +38,7 @@ const commandModules: readonly CommandModule[] = [
     ['exec', 'port-forward'],
     async () => (await import('./task-sessions/commands.ts')).addTaskSessionCommands,
   ],
-  // Completion needs all commands, which an unlisted name gets.
-  [[], loadCompletion],
+  [['completion'], loadCompletion],
   [['dashboard'], async () => (await import('./dashboard/commands.ts')).addDashboardCommand],
   [['doctor'], async () => (await import('./doctor/commands.ts')).addDoctorCommands],
   [['top'], async () => (await import('./top/commands.ts')).addTopCommand],
@@ -47,6 +47,23 @@ const commandModules: readonly CommandModule[] = [
   [['user', 'audit'], async () => (await import('./user/commands.ts')).addUserCommands],
   [['version'], async () => (await import('./system/commands.ts')).addVersionCommand],
 ]
+
+/** The subcommands that only read. Their module loads without the rest of its command. */
+const queryModules: readonly CommandModule[] = [
+  [
+    ['service ls', 'service ps', 'service inspect'],
+    async () => below('service', (await import('./service/queries.ts')).addServiceQueries),
+  ],
+  [
+    ['stack ls', 'stack ps', 'stack services'],
+    async () => below('stack', (await import('./stack/queries.ts')).addStackQueries),
+  ],
+]
+
+const below =
+  (name: string, addSubcommands: AddCommands): AddCommands =>
+  (program, ...rest) =>
+    addSubcommands(program.command(name).enablePositionalOptions(), ...rest)
 
 /** Runs one meshctl command line, and resolves with its exit code. */
 export async function runMeshctl(args: readonly string[], rawIo: CliIo): Promise<number> {
@@ -86,32 +103,41 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
   const withSession =
     <Rest extends unknown[]>(action: SessionAction<Rest>) =>
     async (...rest: Rest): Promise<void> => {
+      const { openClient } = await import('./session/connection.ts')
       using client = openClient(connection, io.env)
       await action({ io, client }, ...rest)
     }
 
-  // Load only the modules that this command line needs.
-  const name = firstWord(args) ?? ''
-  const named = commandModules.filter(([names]) => names.includes(name))
-  if (name === 'service' && args[args.indexOf(name) + 1] === 'ls') {
-    const { addListCommand } = await import('./service/list.ts')
-    addListCommand(program.command(name).enablePositionalOptions(), withSession)
-  } else {
-    for (const [, load] of named.length > 0 ? named : commandModules) {
-      const addCommands = await load()
-      addCommands(program, withSession, { io, connection })
-    }
+  const words = commandWords(args)
+  for (const load of modulesFor(words)) {
+    const addCommands = await load()
+    addCommands(program, withSession, { io, connection })
   }
 
   program.helpInformation = () => overview
   addDockerAliases(program)
   addConnectionFlags(program, connection)
-  addUsageHint(program, args.slice(args.indexOf(name)))
+  addUsageHint(program, words)
   return program
+}
+
+/** Returns the loaders of the modules that a line needs. One that names no command gets them all. */
+function modulesFor(words: readonly string[]): CommandModule[1][] {
+  const all = commandModules.map(([, load]) => load)
+  const [first = '', second] = words
+  if (['-h', '--help', '-v', '--version'].includes(first)) return []
+
+  const completed = completedWords(words)
+  if (completed !== null) return [...new Set([...modulesFor(completed), loadCompletion])]
+
+  const named = (modules: readonly CommandModule[], name: string) =>
+    modules.filter(([names]) => names.includes(name)).map(([, load]) => load)
+  const choices = [named(queryModules, `${first} ${second}`), named(commandModules, first)]
+  return choices.find((loaders) => loaders.length > 0) ?? all
 }
 
 async function loadCompletion(): Promise<AddCommands> {
   const { addCompletion } = await import('#platform/completion/completion-command.ts')
   return (program, _, { io }) =>
-    addCompletion(program, (text) => io.out(text), nameLister(program, io, runMeshctl))
+    addCompletion(program, (text) => io.out(text), nameLister(io, runMeshctl))
 }

@@ -19,6 +19,8 @@ export const entrySources = {
   /** The daemon. `meshd dev` starts one for each node. */
   meshd: 'src/meshd/main.ts',
   meshctl: 'src/clients/meshctl/main.ts',
+  /** Starts the bundled meshctl with its code cache. A checkout does not use it. */
+  meshctlLauncher: 'src/clients/meshctl/launcher.ts',
   /** Drops the privileges of an ingress process, and then executes it. */
   ingressLauncher: 'src/ingress/launcher/main.ts',
   /** Confines a program of the host to its job, and then executes it. */

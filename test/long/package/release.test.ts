@@ -49,7 +49,10 @@ describe('npm run package -- --all', () => {
       const node = `qemu-aarch64-static -L ${system} ${release}/libexec/node`
       assert.equal(await run(`${node} -p process.arch`), 'arm64')
       assert.equal(await run(`${node} ${release}/lib/meshd-main.js -v`), productVersion)
-      assert.match(await run(`${node} ${release}/lib/meshctl-main.js --help`), /^Usage: meshctl/)
+      assert.match(
+        await run(`${node} ${release}/lib/meshctl-launcher.js --help`),
+        /^Usage: meshctl/,
+      )
     }
   })
 

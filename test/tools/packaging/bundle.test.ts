@@ -1,10 +1,23 @@
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  globSync,
+  mkdtempDisposableSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
+import { promisify } from 'node:util'
+import { deserialize } from 'node:v8'
+import { Script } from 'node:vm'
 import { parseSync } from 'oxc-parser'
 import { writeBundle } from '#tools/packaging/bundle.ts'
 import { readSourceFile } from '#tools/packaging/release.ts'
@@ -14,6 +27,8 @@ import { DashboardSession } from '#test/support/dashboard-session.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-bundle-'))
 const metafiles = await writeBundle(dir)
+writeFileSync(join(dir, 'package.json'), '{ "type": "module", "version": "1.0.0" }')
+const execute = promisify(execFile)
 after(() => rmSync(dir, { recursive: true }))
 
 /** Returns those of some large libraries that a script loads at its start. */
@@ -76,7 +91,7 @@ test('meshctl loads only the command that is called', () => {
   const libraries = meshctlFilesWith('src/clients/meshctl/node/commands.ts').flatMap(
     (file) => /^node_modules\/([^/]+)/.exec(file)?.[1] ?? [],
   )
-  assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
+  assert.deepEqual([...new Set(libraries)].toSorted(), ['commander'])
   const isCommand =
     /^src\/(?:platform\/completion|clients\/(?:dashboard|compose|meshctl\/(?!session|flags|output)[^/]+))\//
   assert.deepEqual(
@@ -87,14 +102,47 @@ test('meshctl loads only the command that is called', () => {
   assert.ok(service.every((file) => !/node_modules\/(?:yaml|zod)\//.test(file)))
 })
 
-test('`meshctl service ls` loads neither the flags of a spec nor their libraries', () => {
-  const files = meshctlFilesWith('src/clients/meshctl/service/list.ts')
-  const libraries = files.flatMap((file) => /^node_modules\/([^/]+)/.exec(file)?.[1] ?? [])
-  assert.deepEqual([...new Set(libraries)].toSorted(), ['commander', 'split2'])
+test('the queries of services and stacks load neither the flags of a spec nor the rollout', () => {
+  const files = meshctlFilesWith('src/clients/meshctl/stack/queries.ts')
+  assert.ok(files.includes('src/clients/meshctl/service/queries.ts'))
   assert.deepEqual(
-    files.filter((file) => file.includes('/meshctl/flags/')),
+    files.filter((file) => /\/meshctl\/(?:flags|rollout|access)\//.test(file)),
     ['src/clients/meshctl/flags/common-flags.ts'],
   )
+  assert.ok(files.every((file) => !/node_modules\/(?:yaml|zod|re2js)\//.test(file)))
+})
+
+const launcher = join(dir, bundledPath(entrySources.meshctlLauncher))
+
+test('the code cache of a command holds what it ran, and only of this build', async () => {
+  await using api = await startApi()
+  using runtime = mkdtempDisposableSync(join(tmpdir(), 'meshd-runtime-'))
+  const env = { XDG_RUNTIME_DIR: runtime.path, MESH_HOST: `unix://${api.socketPath}` }
+  const run = (...args: string[]) => execute(process.execPath, [launcher, ...args], { env })
+  const cache = join(runtime.path, 'meshd/service-ls.cache')
+  const save = async () => {
+    assert.match((await run('service', 'ls')).stdout, /^ID +NAME/)
+    return statSync(cache).ino
+  }
+
+  await assert.rejects(run('service', 'nonsense'))
+  assert.deepEqual(readdirSync(runtime.path), [])
+
+  const first = await save()
+  assert.equal(await save(), first, 'V8 accepts the cache, so it is not written again')
+
+  // A function that never ran has no code in the cache.
+  const { code } = deserialize(readFileSync(cache)) as { code: Map<string, Buffer> }
+  const [name = '', ran] = [...code].find(([file]) => file.endsWith('-main.js')) ?? []
+  const unrun = new Script(readFileSync(join(dir, 'lib', name), 'utf8')).createCachedData()
+  assert.ok(Number(ran?.length) > unrun.length * 1.2)
+
+  writeFileSync(cache, 'damaged')
+  const second = await save()
+  assert.ok(statSync(cache).size > 100_000)
+
+  utimesSync(join(dir, bundledPath(entrySources.meshctl)), 0, 0)
+  assert.notEqual(await save(), second)
 })
 
 test('a CommonJS library that is imported on demand has its named exports', async () => {
@@ -144,9 +192,8 @@ test('the bill of materials lists the bundled libraries, and the Node that the p
 
 test('the bundled meshctl serves the dashboard without the checkout', async () => {
   await using api = await startApi()
-  writeFileSync(join(dir, 'package.json'), '{ "type": "module", "version": "1.0.0" }')
   const args = ['dashboard', '--no-open', '-H', `unix://${api.socketPath}`]
-  using child = spawn(process.execPath, [join(dir, bundledPath(entrySources.meshctl)), ...args])
+  using child = spawn(process.execPath, [launcher, ...args])
   const exited = once(child, 'exit')
   const [output] = (await Promise.race([once(child.stdout, 'data'), exited])) as unknown[]
   const browser = new DashboardSession(/http:\S+/.exec(String(output))?.[0] ?? '')

@@ -3,14 +3,12 @@ import { sessionRemedies, wordRemedy } from '#model/remedies.ts'
 import { checkOptions } from '../access/flags.ts'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
-import { addListCommand } from './list.ts'
 import { showNamedLogs } from './logs.ts'
+import { addServiceQueries } from './queries.ts'
 import { rebalanceServices } from './rebalance.ts'
 import { previewService, promoteService } from './releases.ts'
 import {
   createService,
-  inspectServices,
-  listServiceTasks,
   removeServices,
   restartServices,
   rollBackService,
@@ -19,7 +17,7 @@ import {
   updateService,
 } from './service.ts'
 import { setServicesState, wakeServices } from './start-stop.ts'
-import { withInspectFlags, withLogFlags, withOptions, withPsFlags } from '../flags/common-flags.ts'
+import { withLogFlags, withOptions } from '../flags/common-flags.ts'
 import { booleanOptions } from '../flags/flag-values.ts'
 import { withSpecFlags } from '../flags/service-spec.ts'
 import type { WithSession } from '../session/session.ts'
@@ -40,10 +38,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .addHelpText('after', '\nExample:\n  meshctl service create --name web -p 8080:80 nginx:1')
     .action(withSession(createService))
 
-  addListCommand(service, withSession)
-  withPsFlags(service.command('ps <service...>').description('List the tasks of services')).action(
-    withSession(listServiceTasks),
-  )
+  addServiceQueries(service, withSession)
   withLogFlags(service.command('logs <service|task|stack>'))
     .description('Print the logs of a service, task or stack')
     .option('--details', 'Include the attributes added by the log driver')
@@ -52,9 +47,6 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .option('--no-task-ids', 'Omit task IDs from the prefix')
     .option('--no-trunc', 'Print task IDs in full')
     .action(withSession(showNamedLogs))
-  withInspectFlags(
-    service.command('inspect <service...>').description('Show details of services'),
-  ).action(withSession(inspectServices))
 
   withWaitFlags(
     withOptions(

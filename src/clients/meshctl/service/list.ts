@@ -1,21 +1,12 @@
-// `service ls`. Scripts call it often, so it loads without the flags and actions of the other commands.
-import type { Command } from 'commander'
+// `service ls`.
 import type { PortConfig } from '#model/docker.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { modeView } from '#model/service-mode.ts'
-import { withListFlags } from '../flags/common-flags.ts'
 import { shortId, shortImage, toSeconds } from '../output/format.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
-import { parseFilterFlags, type Session, type WithSession } from '../session/session.ts'
+import { parseFilterFlags, type Session } from '../session/session.ts'
 import { abbreviateImage } from '#model/formats/image-reference.ts'
-
-/** Declares `ls` below `service`. */
-export function addListCommand(service: Command, withSession: WithSession): void {
-  withListFlags(service.command('ls').description('List services')).action(
-    withSession(listServices),
-  )
-}
 
 const columns = {
   ID: 'ID',

@@ -6,7 +6,7 @@ import { invalidValue, usageError } from '../session/command-error.ts'
 import { parseTimestamp } from '../flags/value-parsers.ts'
 import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
-import { noSuchService } from './service.ts'
+import { noSuchService } from './find-service.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 

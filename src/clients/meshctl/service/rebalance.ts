@@ -9,7 +9,7 @@ import {
 } from '../rollout/wait.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
-import { findService } from './service.ts'
+import { findService } from './find-service.ts'
 import { expandStacks } from './stack-names.ts'
 
 /**

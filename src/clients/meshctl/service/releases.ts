@@ -2,7 +2,7 @@
 import { converge } from '../rollout/converge.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import type { Session } from '../session/session.ts'
-import { findService } from './service.ts'
+import { findService } from './find-service.ts'
 
 /** Ends the current step of a canary, and waits for the update or the next step without a time. */
 export async function promoteService(

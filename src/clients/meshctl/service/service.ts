@@ -1,13 +1,11 @@
 // The `service` commands, except for those that have a file of their own.
 import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
-import { nullIfNotFound, retryOutOfSequence } from '../../api-client/client-error.ts'
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { unnamedService } from '#model/responses/access.ts'
-import type { ApiService, ApiTask, WriteResult } from '#model/responses/objects.ts'
-import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { similarServicesHint } from '#model/formats/did-you-mean.ts'
+import type { ApiService, WriteResult } from '#model/responses/objects.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
-import { namespaceLabel, withReplicas } from '#model/service.ts'
+import { withReplicas } from '#model/service.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes, invalidValue, usageError } from '../session/command-error.ts'
 import { resolveData } from '../flags/data-flags.ts'
@@ -15,19 +13,8 @@ import { FlagValues } from '../flags/flag-values.ts'
 import { changeNetworks } from '../flags/network-flags.ts'
 import { applyFlags, buildSpec } from '../flags/service-spec.ts'
 import { parseCount } from '../flags/value-parsers.ts'
-import { printObjects } from '../output/listing.ts'
-import { prettyService, waitingLines } from '../output/service-pretty.ts'
-import { unboundPortLines } from '../output/service-urls.ts'
-import { printTasks, type TaskListingOptions } from '../output/task-listing.ts'
-import { trafficLines } from '../output/traffic-status.ts'
-import {
-  forEachItem,
-  inspectEach,
-  parseFilterFlags,
-  printWarnings,
-  removeEach,
-  type Session,
-} from '../session/session.ts'
+import { forEachItem, printWarnings, removeEach, type Session } from '../session/session.ts'
+import { findService } from './find-service.ts'
 import { findInStopOrder, waitForDependents } from './stop-order.ts'
 import { expandStacks } from './stack-names.ts'
 import { withChosenOrder, withNotedChoices } from './update-order.ts'
@@ -78,112 +65,6 @@ const validateSpec = ({ client }: Session, spec: ServiceSpec): Promise<unknown> 
   client.call('POST /mesh/services/validate', {
     body: { Spec: spec, NewNetworks: [], ChangedServices: [] },
   })
-
-/**
- * `service ps`: lists the tasks of services. It also explains why tasks are pending, and what
- * traffic control has decided.
- */
-export async function listServiceTasks(
-  session: Session,
-  names: readonly string[],
-  flags: TaskListingOptions,
-): Promise<void> {
-  const tasks: ApiTask[] = []
-  const notes: string[] = []
-  const services: ApiService[] = []
-  const filters = parseFilterFlags(flags.filter)
-
-  const collect = async (name: string): Promise<void> => {
-    const service = await findService(session, name)
-    const { ID } = service
-    services.push(service)
-    const serviceTasks = await session.client.call('GET /tasks', {
-      query: { filters: { ...filters, service: [ID] } },
-    })
-    tasks.push(...serviceTasks)
-    notes.push(...trafficLines(await trafficOf(session, service)))
-    if (!serviceTasks.some(isWaiting)) return
-    notes.push(...waitingLines(await session.client.call('GET /services/{}/explanation', ID)))
-  }
-
-  try {
-    await forEachItem(names, session, collect)
-  } finally {
-    if (services.length > 0) await printTasks(session, tasks, flags, services)
-    // The explanation goes to stderr, and is left out when a script is likely to read the output.
-    if (flags.quiet !== true && flags.format === undefined) {
-      for (const line of notes) session.io.err(`${line}\n`)
-    }
-  }
-}
-
-const trafficOf = async (
-  { client }: Session,
-  { ID, Traffic }: ApiService,
-): Promise<ApiTrafficStatus | null> =>
-  Traffic === undefined ? null : client.call('GET /services/{}/traffic', ID)
-
-const isWaiting = ({ NodeID, DesiredState }: ApiTask): boolean =>
-  NodeID === undefined && ['running', 'ready', 'complete'].includes(DesiredState)
-
-/** `service inspect`: prints the services that exist, even if others are not found. */
-export async function inspectServices(
-  session: Session,
-  names: readonly string[],
-  flags: { readonly pretty?: boolean; readonly format?: string },
-): Promise<void> {
-  const find = (name: string) => findService(session, name, flags.pretty === true)
-  await inspectEach(names, session, find, async (services) => {
-    if (flags.pretty === true) await printPretty(session, services)
-    else {
-      printObjects(session.io, services, { ...flags, optional: ['UpdateStatus', 'PreviousSpec'] })
-    }
-  })
-}
-
-async function printPretty(session: Session, services: readonly ApiService[]): Promise<void> {
-  const nodes = services.length === 0 ? [] : await session.client.call('GET /nodes')
-  const hasNetworks = services.some(({ Spec }) => Spec.TaskTemplate.Networks?.length)
-  const networks = hasNetworks
-    ? await session.client.call('GET /networks', { query: { filters: { scope: ['swarm'] } } })
-    : []
-  for (const service of services) {
-    const explanation = await session.client.call('GET /services/{}/explanation', service.ID)
-    const closed = unboundPortLines(service, nodes)
-    const traffic = await trafficOf(session, service)
-    session.io.out(prettyService(service, { explanation, closed, networks, traffic }))
-  }
-}
-
-export async function findService(
-  { client }: Session,
-  name: string,
-  insertDefaults = false,
-): Promise<ApiService> {
-  const service = await client
-    .call('GET /services/{}', name, { query: { insertDefaults: insertDefaults && 'true' } })
-    .catch(nullIfNotFound)
-  if (service !== null) return service
-  throw await noSuchService(client, name)
-}
-
-/** The error for an unknown name. It suggests services, because a stack's prefix is easily left out. */
-export async function noSuchService(
-  client: Session['client'],
-  name: string,
-  noun = 'service',
-): Promise<CommandError> {
-  const services = await client.services().catch(() => [])
-  const names = services.map(({ Spec }) => Spec.Name)
-  const isStack = services.some(({ Spec }) => Spec.Labels?.[namespaceLabel] === name)
-  return new CommandError(exitCodes.notFound, {
-    what: `no such ${noun}: ${name}`,
-    ...(isStack && {
-      why: `${name} is a stack; \`meshctl stack\` has ps, logs, rollback, start, stop and rm`,
-    }),
-    hint: similarServicesHint(name, names) ?? 'list the services with `meshctl service ls`',
-  })
-}
 
 /**
  * `service scale`: sets the number of replicas of services. All are updated before it waits for

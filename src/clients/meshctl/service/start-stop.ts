@@ -8,7 +8,7 @@ import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { converge } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
-import { findService } from './service.ts'
+import { findService } from './find-service.ts'
 import { expandStacks } from './stack-names.ts'
 import {
   findInStopOrder,

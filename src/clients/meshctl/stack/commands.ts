@@ -1,14 +1,9 @@
 import type { Command, Option } from 'commander'
 import { checkOptions } from '../access/flags.ts'
 import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
-import {
-  listFormatHelp,
-  withListFlags,
-  withLogFlags,
-  withOptions,
-  withPsFlags,
-} from '../flags/common-flags.ts'
+import { withLogFlags, withOptions } from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, removeOptions } from './flags.ts'
+import { addStackQueries } from './queries.ts'
 import { announceContext, type LocalSession } from '../session/connection.ts'
 import type { SessionAction, WithSession } from '../session/session.ts'
 
@@ -47,17 +42,7 @@ export function addStackCommands(
     configOptions,
   ).action(lazy(async () => (await import('./stack-files.ts')).showConfig))
 
-  stack
-    .command('ls')
-    .description('List stacks')
-    .option('--format <format>', listFormatHelp)
-    .action(lazy(async () => (await import('./stacks.ts')).listStacks))
-  withListFlags(
-    stack.command('services <stack>').description('List the services of a stack'),
-  ).action(lazy(async () => (await import('./stacks.ts')).listStackServices))
-  withPsFlags(stack.command('ps <stack>').description('List the tasks of a stack')).action(
-    lazy(async () => (await import('./stacks.ts')).listStackTasks),
-  )
+  addStackQueries(stack, withSession)
   withLogFlags(stack.command('logs <stack>'))
     .description('Print the logs of all services of a stack')
     .action(lazy(async () => (await import('./stacks.ts')).showStackLogs))

@@ -14,7 +14,7 @@ import { offerDataRollback, readRestorePoint } from '../../api-client/restore-po
 import { waitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { confirm, forEachItem, printWarnings, type Session } from '../session/session.ts'
-import { servicesOfStack } from './stacks.ts'
+import { servicesOfStack } from './queries.ts'
 
 /**
  * Rolls back the services that the stack's last deploy has updated, and then waits for them unless

@@ -1,71 +1,15 @@
-// `stack ls`, `ps`, `logs`, `services`, `start`, `stop` and `rm`. A stack is the objects with its label.
-import type { ApiService } from '#model/responses/objects.ts'
-import type { ListFilters } from '#model/responses/endpoints/requests.ts'
-import { namespaceLabel } from '#model/service.ts'
+// `stack logs`, `start`, `stop` and `rm`.
 import { isJob } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { checkChange } from '../access/check.ts'
-import { CommandError, exitCodes } from '../session/command-error.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
-import { listServices } from '../service/list.ts'
 import { showLogsOfAll, type LogSelection } from '../service/logs.ts'
-import { listServiceTasks } from '../service/service.ts'
 import { setServicesState } from '../service/start-stop.ts'
 import { inStopOrder, waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
-import { printListing, type ListingOptions } from '../output/listing.ts'
-import type { TaskListingOptions } from '../output/task-listing.ts'
 import { forEachItem, type Session } from '../session/session.ts'
-
-const filterFor = (stack: string): ListFilters => ({ label: [`${namespaceLabel}=${stack}`] })
-
-const noSuchStack = (stack: string): CommandError =>
-  new CommandError(exitCodes.notFound, {
-    what: `nothing found in stack: ${stack}`,
-    hint: 'list the stacks with `meshctl stack ls`',
-  })
-
-/** `stack ls`: lists the stacks, each with its number of services. */
-export async function listStacks({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const services = await client.services({ label: [namespaceLabel] })
-  const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[namespaceLabel] ?? '')
-  const rows = [...stacks.keys()]
-    .sort()
-    .map((Name) => ({ fields: { Name, Services: String(stacks.get(Name)?.length) } }))
-  printListing(io, { Name: 'NAME', Services: 'SERVICES' }, rows, flags)
-}
-
-/**
- * Returns the services that have the stack's label.
- *
- * @throws CommandError (not found) if there are none.
- */
-export async function servicesOfStack({ client }: Session, stack: string): Promise<ApiService[]> {
-  const services = await client.services(filterFor(stack))
-  if (services.length === 0) throw noSuchStack(stack)
-  return services
-}
-
-export async function listStackServices(
-  session: Session,
-  stack: string,
-  flags: ListingOptions,
-): Promise<void> {
-  await servicesOfStack(session, stack)
-  const filter = [...(flags.filter ?? []), `label=${namespaceLabel}=${stack}`]
-  await listServices(session, { ...flags, filter })
-}
-
-/** `stack ps`: lists the tasks of a stack's services. */
-export async function listStackTasks(
-  session: Session,
-  stack: string,
-  flags: TaskListingOptions,
-): Promise<void> {
-  const ids = (await servicesOfStack(session, stack)).map(({ ID }) => ID)
-  await listServiceTasks(session, ids, flags)
-}
+import { filterFor, noSuchStack, servicesOfStack } from './queries.ts'
 
 /**
  * `stack logs`: prints the logs of a stack's services, one service after the other, or with

@@ -23,10 +23,51 @@ test('the command is found after connection flags', async () => {
   assert.deepEqual(await commandsOf('-H', 'service', '--tls-dir=a', 'node', 'ls'), ['node'])
 })
 
-test('the help, completion and a misspelt command get all commands', async () => {
-  for (const first of ['--help', 'help', '__complete', 'nod', '']) {
-    assert.deepEqual(await commandsOf(first, 'node'), all, first)
+test('`help`, the completion of a command and a misspelt command get all commands', async () => {
+  for (const line of ['help node', '__complete -- nod', 'nod ls', '']) {
+    assert.deepEqual(await commandsOf(...line.split(' ')), all, line)
   }
+})
+
+test('--help defines no command, and completion only the one that is typed', async () => {
+  assert.deepEqual(await commandsOf('--help'), [])
+  assert.deepEqual(await commandsOf('__complete', '--', '-c', 'prod', 'node', ''), [
+    'node',
+    'completion',
+    '__complete',
+  ])
+})
+
+test('a query is defined as in its whole command', async () => {
+  const find = async (args: string[], [noun, verb]: string[]) => {
+    const program = await createProgram({ env: {} } as CliIo, args)
+    const { commands = [] } = program.commands.find((it) => it.name() === noun) ?? {}
+    return {
+      count: commands.length,
+      help: commands.find((it) => it.name() === verb)?.helpInformation(),
+    }
+  }
+  for (const line of [
+    'service ls',
+    'service ps',
+    'service inspect',
+    'stack ls',
+    'stack ps',
+    'stack services',
+  ]) {
+    const words = line.split(' ')
+    assert.deepEqual(await find(words, words), { count: 3, help: (await find([], words)).help })
+  }
+})
+
+test('each connection flag may stand before the command', async () => {
+  const { options } = await createProgram({ env: {} } as CliIo, ['--help'])
+  const spellings = options
+    .filter((it) => it.required)
+    .flatMap((it) => [it.short ?? [], it.long ?? []].flat())
+  assert.equal(spellings.length, 5)
+  for (const flag of spellings)
+    assert.deepEqual(await commandsOf(flag, 'x', 'node'), ['node'], flag)
 })
 
 test('output that a full disk does not take is an error', () => {

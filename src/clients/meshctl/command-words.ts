@@ -1,0 +1,26 @@
+// Reads the command from a line before anything is declared, so that only its code has to load.
+
+/** The spellings of the connection flags of `global-flags.ts`. Each takes a value. */
+const connectionFlags: ReadonlySet<string> = new Set([
+  '-H',
+  '--host',
+  '-c',
+  '--context',
+  '--tls-dir',
+])
+
+/** Returns a command line without the connection flags at its start. */
+export function commandWords(args: readonly string[]): readonly string[] {
+  let at = 0
+  for (; at < args.length; at++) {
+    const [name = '', value] = args[at]?.split('=') ?? []
+    if (!connectionFlags.has(name)) break
+    if (value === undefined) at++
+  }
+  return args.slice(at)
+}
+
+/** Returns the finished words of the line that `__complete` is given. Null for another command. */
+export function completedWords(words: readonly string[]): readonly string[] | null {
+  return words[0] === '__complete' && words[1] === '--' ? commandWords(words.slice(2, -1)) : null
+}
