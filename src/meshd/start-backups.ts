@@ -10,7 +10,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { saveImages } from '#node/backup/image-backups.ts'
+import { removeRestoreScratch, saveImages } from '#node/backup/image-backups.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
@@ -66,6 +66,10 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   const { clusterId, self } = node
   const catalog = () => store.view.catalog
   const shared = { node, catalog, clock, log: options.log.child('backup') }
+
+  void removeRestoreScratch(options.blobs.store).catch((err: unknown) =>
+    shared.log.warn({ err }, 'cannot delete what an interrupted recovery has left'),
+  )
 
   const scope = new AsyncDisposableStack()
   const locks = scope.use(new RepositoryLocks({ ...shared, streams, removeLocks }))

@@ -61,6 +61,17 @@ export async function saveImages(
   if (unneeded.length > 0) await restic.forget(unneeded.map(({ id }) => id))
 }
 
+const scratchPrefixOf = ({ directory }: BlobStore): string => `${directory}-restored-`
+
+/** Deletes the scratch folders of `restoreImages` that a killed daemon has left. */
+export async function removeRestoreScratch(store: BlobStore): Promise<void> {
+  const parent = dirname(store.directory)
+  const paths = (await readdir(parent)).map((name) => join(parent, name))
+  for (const path of paths.filter((it) => it.startsWith(scratchPrefixOf(store)))) {
+    await rm(path, { recursive: true, force: true })
+  }
+}
+
 /**
  * Gives the store the wanted blobs that it lacks, as far as the target has them for the backup of the
  * state of `stateAtMs`. The store checks each against its digest.
@@ -79,7 +90,7 @@ export async function restoreImages(
 
   for (const { id } of snapshotsAround(await restic.snapshots(), stateAtMs)) {
     if (missing.size === 0) return
-    await using scratch = await mkdtempDisposable(`${store.directory}-restored-`)
+    await using scratch = await mkdtempDisposable(scratchPrefixOf(store))
     await restic.restoreNames(id, scratch.path, [...missing.keys()])
 
     const folder = join(scratch.path, basename(store.directory))
