@@ -161,6 +161,8 @@ export interface BackupRun {
   readonly Checks?: readonly TrialCheck[]
   /** The images that ran when a backup began. */
   readonly Images?: ImageSet
+  /** The restore point whose copy the backup stores in place of the present data, and when that was finished. */
+  readonly RestorePoint?: { readonly ID: string; readonly AtMs: number }
 }
 
 /** The `mesh.backup.verify` of one service, with the parts of its spec that a worker may lack. */
@@ -263,6 +265,8 @@ export interface BackupRepository {
   readonly ImageSets?: Readonly<Record<string, ImageSet>>
   /** The next backup is one that a person or a deploy has asked for. */
   readonly IsNextRequested?: true
+  /** The id of the last restore point that a run has tried to store. */
+  readonly LastRestorePoint?: string
   /** The folders to which a lost cluster may have added backups that are not listed. The next backup lists those. */
   readonly RecoveredFolders?: readonly string[]
   /** With `Mount`: the ids of the services that a recovery has stopped until the mount is restored. */

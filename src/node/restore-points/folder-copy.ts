@@ -9,6 +9,7 @@ import { sizeExclusions, type TreeParts } from '../copy/exclusions.ts'
 import { copyFault, diskUsage, removeTree, syncFileSystem } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
 import { unlessMissing } from '../transfer/transfer-files.ts'
+import { copyPathsOf, readCopyState, type CopyState } from '../volumes/restore-point-state.ts'
 import { isFixedFolder } from '../volumes/set-aside.ts'
 import {
   readMarkerFile,
@@ -16,19 +17,6 @@ import {
   writeMarkerFile,
   type VolumePaths,
 } from '../volumes/volume-files.ts'
-
-/** Returns the folder in a volume's directory that has the copy and its state. */
-export const copyRootOf = ({ directory }: VolumePaths): string => join(directory, 'restore-point')
-
-const stateSchema = z.object({
-  /** The `RestorePoint.Id` for which the copy is finished. */
-  finishedFor: z.string().optional(),
-  /** The `RestorePoint.Id` whose data the volume has got back. */
-  installedFor: z.string().optional(),
-  /** The boot in which the copy is being changed. A later boot may have lost some of that. */
-  changingInBoot: z.string().optional(),
-})
-type CopyState = z.infer<typeof stateSchema>
 
 const baselineSchema = z.object({
   sinceMs: z.number().nullable(),
@@ -58,8 +46,8 @@ export class FolderCopy {
     this.#excluded = excluded
     this.#paths = paths
     this.live = live
-    this.#root = copyRootOf(paths)
-    this.data = join(this.#root, 'data')
+    this.#root = copyPathsOf(paths).root
+    this.data = copyPathsOf(paths).data
     this.#clock = clock
   }
 
@@ -100,11 +88,6 @@ export class FolderCopy {
     return tookMs
   }
 
-  /** Whether `update` has made a copy, and no reboot has cut a change of it short. */
-  async isIntact(): Promise<boolean> {
-    return (await this.#beginChange()) !== null
-  }
-
   /** Returns the step that makes the copy exact. Nothing may write to the volume during that step. */
   async prepareFinish(): Promise<(signal: AbortSignal) => Promise<void>> {
     const baseline = await this.#beginChange()
@@ -134,7 +117,7 @@ export class FolderCopy {
   async install(id: string, folder: string, signal: AbortSignal): Promise<void> {
     const aside = join(this.#paths.directory, folder)
     const isSetAside = await exists(aside)
-    if (isSetAside && (await this.#readState()).installedFor === id) return
+    if (isSetAside && (await readCopyState(this.#paths)).installedFor === id) return
 
     if (await this.#isFixed()) {
       await this.#requireFinished(id)
@@ -208,7 +191,7 @@ export class FolderCopy {
   async #beginChange(): Promise<CopyBaseline | null> {
     await mkdir(this.#root, { recursive: true, mode: 0o700 })
     const bootId = await readBootId()
-    const { changingInBoot = bootId, installedFor } = await this.#readState()
+    const { changingInBoot = bootId, installedFor } = await readCopyState(this.#paths)
     const isIntact = changingInBoot === bootId && !installedFor && (await exists(this.data))
     if (!isIntact) await rm(join(this.#root, 'baseline.json'), { force: true })
     await this.#writeState({ changingInBoot: bootId })
@@ -216,7 +199,8 @@ export class FolderCopy {
   }
 
   async #requireFinished(id: string): Promise<void> {
-    const isFinished = (await this.#readState()).finishedFor === id && (await exists(this.data))
+    const isFinished =
+      (await readCopyState(this.#paths)).finishedFor === id && (await exists(this.data))
     if (!isFinished) throw copyFault(`the copy in ${this.#root} is no longer there`)
   }
 
@@ -234,11 +218,7 @@ export class FolderCopy {
     return { sinceMs, wasClockSet, directories: new Set(saved.directories), [Symbol.dispose]() {} }
   }
 
-  async #readState(): Promise<CopyState> {
-    return stateSchema.safeParse(await readJson(join(this.#root, 'state.json'))).data ?? {}
-  }
-
   #writeState(state: CopyState): Promise<void> {
-    return replaceFile(join(this.#root, 'state.json'), JSON.stringify(state))
+    return replaceFile(copyPathsOf(this.#paths).state, JSON.stringify(state))
   }
 }

@@ -22,6 +22,7 @@ import type { DockerCalls } from '../containers/docker/calls.ts'
 import { boundFolderOf, type VolumeUser } from '../containers/engine-volumes.ts'
 import { copyFault, removeTree } from '../copy/programs.ts'
 import { listKeptFolders, pathKindOf, requireOutsideEngine } from '../volumes/kept-folders.ts'
+import { copyPathsOf } from '../volumes/restore-point-state.ts'
 import { volumePaths } from '../volumes/volume-files.ts'
 import { readFolder } from '../volumes/volume-folder.ts'
 import {
@@ -33,7 +34,7 @@ import {
   type LocalCopy,
 } from './make-copies.ts'
 import { VisitWatch } from './visit-watch.ts'
-import { copyRootOf, FolderCopy } from './folder-copy.ts'
+import { FolderCopy } from './folder-copy.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { containsPath } from '#model/formats/posix-path.ts'
 import { FileCopy } from './file-copy.ts'
@@ -189,10 +190,6 @@ export class RestorePointRunner implements AsyncDisposable {
       if (writer !== undefined) throw copyFault(`container ${writer.name} writes to it`)
       await forAll(copies, ({ copy }) => copy.prepareInstall(Id, context.signal))
     } else if (copies.length > 0) {
-      const areIntact = await Promise.all(copies.map(({ copy }) => copy.isIntact()))
-      if (areIntact.includes(false)) {
-        return report({ error: 'its first copy was lost', isInterrupted: true })
-      }
       await finishCopies(copies, Id, context)
     }
     report((await visits) ? { isVisited: true } : {})
@@ -337,7 +334,7 @@ export class RestorePointRunner implements AsyncDisposable {
     for (const name of present.difference(this.#copied)) {
       this.#enqueue([name], async () => {
         if (this.#copied?.has(name)) return
-        await removeTree(copyRootOf(volumePaths(root, name))).catch((error: unknown) =>
+        await removeCopy(root, name).catch((error: unknown) =>
           log.warn({ volume: name, reason: describeFault(error) }, 'cannot remove a restore point'),
         )
       })
@@ -369,12 +366,19 @@ async function waitForEngine({ engine, clock, signal }: CopyContext): Promise<vo
   signal.throwIfAborted()
 }
 
+/** Deletes a volume's copy. Its state goes first, so that no backup takes the rest for the whole. */
+async function removeCopy(dataRoot: string, name: string): Promise<void> {
+  const { root, state } = copyPathsOf(volumePaths(dataRoot, name))
+  await rm(state, { force: true })
+  await removeTree(root)
+}
+
 /** Lists the volumes whose directory has a copy. */
 async function listCopies(dataRoot: string): Promise<string[]> {
   const volumes = await readdir(join(dataRoot, 'volumes')).catch(() => [])
   const names: string[] = []
   for (const name of [...volumes, ...(await listKeptFolders(dataRoot))]) {
-    const entries = await readdir(copyRootOf(volumePaths(dataRoot, name))).catch(() => null)
+    const entries = await readdir(copyPathsOf(volumePaths(dataRoot, name)).root).catch(() => null)
     if (entries !== null) names.push(name)
   }
   return names

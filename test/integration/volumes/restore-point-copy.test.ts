@@ -5,7 +5,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { removeTree } from '#node/copy/programs.ts'
 import { FileCopy } from '#node/restore-points/file-copy.ts'
-import { copyRootOf, FolderCopy } from '#node/restore-points/folder-copy.ts'
+import { FolderCopy } from '#node/restore-points/folder-copy.ts'
+import { copyPathsOf } from '#node/volumes/restore-point-state.ts'
 import { volumePaths } from '#node/volumes/volume-files.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
@@ -41,7 +42,7 @@ for (const kind of ['volume', 'folder']) {
     assert.deepEqual(describeTree(live), damaged)
 
     for (let attempt = 0; attempt < 2; attempt++) await copy().install('point', 'aside', signal)
-    await removeTree(copyRootOf(paths))
+    await removeTree(copyPathsOf(paths).root)
     assert.deepEqual(describeTree(live), good)
     assert.deepEqual(describeTree(join(paths.directory, 'aside')), damaged)
   })

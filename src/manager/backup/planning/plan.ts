@@ -47,6 +47,7 @@ import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { planDumps } from './dumps.ts'
 import { isAbandoned, isBackingOff, withInterruption } from './interruptions.ts'
 import { maxOutageMs, withoutInterruption } from './interruptions.ts'
+import { planRestorePointRun } from './restore-point-backups.ts'
 import { isStateDue } from './state-backups.ts'
 
 /** The state from which the leader plans backups. */
@@ -305,11 +306,11 @@ function afterReport(
 
   const added = {
     ID,
-    AtMs: Math.min(Math.max(record.AtMs, run.StartedAtMs), nowMs),
+    AtMs: run.RestorePoint?.AtMs ?? Math.min(Math.max(record.AtMs, run.StartedAtMs), nowMs),
     ...(Folder !== body.Name && { Folder }),
     ...(Bytes !== undefined && { Bytes }),
     ...(Dump && { IsDump: true }),
-    ...(body.IsNextRequested && { IsRequested: true as const }),
+    ...((body.IsNextRequested || run.RestorePoint) && { IsRequested: true as const }),
   }
   const checked = withSizeCheck(added, predecessorsOf(subject, added, catalog), body.Labels)
   const Backups = cutBackups(withAddedBackup(checked, body.Backups))
@@ -437,7 +438,7 @@ function endRestores({ catalog, nowMs, leadsSinceMs, recordOf }: BackupPlanInput
 
 function withResult(
   subject: BackupSubject,
-  run: Pick<BackupRun, 'ID' | 'Action'>,
+  run: Pick<BackupRun, 'ID' | 'Action' | 'RestorePoint'>,
   { Result, ...reported }: RunResult,
   nowMs: number,
 ): BackupRepository {
@@ -447,7 +448,9 @@ function withResult(
   const result = { Result, ...runErrorOf(reported) }
   const outcome = { ...result, RunID: run.ID, EndedAtMs: nowMs, Failures }
   const Outcomes = { ...body.Outcomes, [run.Action]: outcome }
-  if (run.Action === 'verify') return { ...ended, Outcomes }
+  // The data of a restore point is earlier than its run, so it does not replace a scheduled backup.
+  const keepsSchedule = run.Action === 'verify' || (run.RestorePoint && Result === 'succeeded')
+  if (keepsSchedule) return { ...ended, Outcomes }
   const retryAtMs = nowMs + (retryDelaysMs[Failures - 1] ?? Infinity)
   const NextAtMs = Math.min(nextBackupMs(subject, nowMs), retryAtMs)
   return { ...body, Outcomes, ...(NextAtMs < Infinity && { NextAtMs }) }
@@ -576,21 +579,28 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
     .filter(({ body }) => !isBeingRead(body, catalog))
-  const due = ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs)
+  const copied = ready.filter((it) => planRestorePointRun(it, catalog) !== undefined)
+  const due = [
+    ...copied.map((subject) => ({ subject, action: 'restore-point' as const })),
+    ...ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs),
+  ]
 
   const isLocked = (it: BackupSubject): boolean => locksOf(it).some((lock) => locks.has(lock))
   return due.flatMap(({ subject, action }) => {
     if (isLocked(subject)) return []
     if (subject.volume && homes.size >= maxRunningNodes) return []
     const group =
-      action === 'backup'
-        ? groupOnAllTargets(subject, ready, nowMs)
-        : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
+      action === 'restore-point'
+        ? groupOf(subject, copied)
+        : action === 'backup'
+          ? groupOnAllTargets(subject, ready, nowMs)
+          : groupOf(subject, ready).filter((it) => it === subject || it.body.Backups.length > 0)
     if (group.some((it) => it.body.Run || isLocked(it))) return []
 
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))
-    const run = { ID: input.newRunId(), Action: action, Node: nodeOf(subject), StartedAtMs: nowMs }
+    const run = { ID: input.newRunId(), Node: nodeOf(subject), StartedAtMs: nowMs }
+    if (action === 'restore-point') return [group.flatMap((it) => startCopyRun(it, run, catalog))]
     const { dumps, wakes } = planDumps(action === 'backup' ? group : [], catalog, nowMs)
 
     const start = (member: BackupSubject): Change[] => {
@@ -601,6 +611,7 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
       const users = action === 'backup' ? member.users.map(({ service }) => service) : []
       const Run = {
         ...run,
+        Action: action,
         Folder,
         ...(users.length > 0 && { Images: imageSetOf(catalog, users) }),
         ...(action === 'verify' ? checksOf(member) : Dump && { Dump }),
@@ -609,6 +620,18 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
     }
     return [[...group.flatMap(start), ...wakes]]
   })
+}
+
+/** Starts the run that stores a subject's copy in a restore point. */
+function startCopyRun(
+  subject: BackupSubject,
+  run: Pick<BackupRun, 'ID' | 'Node' | 'StartedAtMs'>,
+  catalog: CatalogReader,
+): Change[] {
+  const planned = planRestorePointRun(subject, catalog)
+  if (planned === undefined) return []
+  const Run: BackupRun = { ...run, ...planned, Action: 'backup', Folder: subject.folder }
+  return putRepository(subject, { ...subject.body, LastRestorePoint: planned.RestorePoint.ID, Run })
 }
 
 const isUser = (member: BackupSubject, { service }: VolumeUse): boolean =>

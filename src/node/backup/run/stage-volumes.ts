@@ -14,9 +14,10 @@ import { literalPattern, sizeExclusions } from '../../copy/exclusions.ts'
 import { preCopy, type PreCopy } from '../../copy/local-copy.ts'
 import { diskUsage, queryTree } from '../../copy/programs.ts'
 import { copyKeptFile, fileInCopy, pathKindOf } from '../../volumes/kept-folders.ts'
+import { copyPathsOf, readCopyState } from '../../volumes/restore-point-state.ts'
 import { isRealFolder, readMarker, volumePaths } from '../../volumes/volume-files.ts'
 import { readFolder } from '../../volumes/volume-folder.ts'
-import { backupFault } from '../restic-errors.ts'
+import { backupFault, interruption } from '../restic-errors.ts'
 import { writeDump } from './dump.ts'
 import { folderOfMount } from './node-mounts.ts'
 import { createScratch, poll, stepDeadline, requireEngine, requireSpace } from './run-context.ts'
@@ -160,13 +161,14 @@ async function requireKnownUsers(source: string, context: BackupContext): Promis
 const methodOf = ({ item }: VolumeSource) => backupSettingsOf(item.Labels ?? {}).method
 
 /**
- * Stages a volume as a dump or as its live files. Returns null if the volume needs a copy instead.
+ * Stages a volume as a dump, its restore point or its live files. Returns null if the volume needs a copy instead.
  */
 async function stageAlone(
   source: VolumeSource,
   context: BackupContext,
 ): Promise<StagedData | null> {
   const { item, directory, data } = source
+  if (item.Run.RestorePoint) return stageRestorePoint(source, item.Run.RestorePoint.ID, context)
   if (item.Run.Dump !== undefined) {
     return { name: 'dump', ...(await writeDump(source, item.Run.Dump, context)) }
   }
@@ -193,6 +195,36 @@ async function stageLive({ volume }: VolumeSource, folder: string): Promise<Stag
     excludes.push(literalPattern(path) + ((await isRealFolder(path)) ? '/*' : ''))
   }
   return { parent: dirname(folder), name: basename(folder), isLive: true, excludes }
+}
+
+/**
+ * Copies a volume's restore point, so that the next deploy or a rollback may change that during the upload.
+ *
+ * @throws MeshError `backup/interrupted` if one does so earlier. The leader then backs up the present data.
+ */
+async function stageRestorePoint(
+  { volume, directory }: VolumeSource,
+  id: string,
+  context: BackupContext,
+): Promise<StagedData> {
+  const paths = volumePaths(await requireEngine(context).volumes.dataRoot(), volume.name)
+  const { data } = copyPathsOf(paths)
+  const requireFinished = async (): Promise<void> => {
+    const { finishedFor } = await readCopyState(paths)
+    if (finishedFor !== id) throw interruption('the restore point was replaced before it was read')
+  }
+
+  await requireFinished()
+  try {
+    const bytes = await diskUsage(data, context.signal)
+    await requireSpace(directory, bytes, 'the copy', dataRemedies.freeSpaceOrDump)
+    const parent = await createScratch(context, volume.name, 'staged')
+    using copy = await preCopy(data, join(parent, '_data'), context)
+    await copy.finish(context.signal)
+    return { parent, name: '_data' }
+  } finally {
+    await requireFinished()
+  }
 }
 
 /**

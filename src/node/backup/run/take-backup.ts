@@ -52,7 +52,7 @@ export async function takeBackups(
   const starts = [...staged.values()].flatMap((it) =>
     it instanceof Error ? [] : (it.startedAtMs ?? []),
   )
-  const timeMs = Math.min(context.clock.nowMs(), ...starts)
+  const timeMs = items[0]?.Run.RestorePoint?.AtMs ?? Math.min(context.clock.nowMs(), ...starts)
 
   const upload = async (ofTarget: readonly RunItem[]): Promise<void> => {
     for (const item of ofTarget) {

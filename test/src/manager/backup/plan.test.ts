@@ -13,6 +13,7 @@ import type { RunRecord } from '#model/backup/run-record.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import { meshPolicy } from '#model/cluster/mesh-policy.ts'
 import { rowOf } from '#model/kinds.ts'
+import { restorePointKind, type RestorePoint } from '#model/volumes/restore-point.ts'
 import type { Transfer } from '#model/volumes/transfer.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
 import { dataRemedies, namedRemedy } from '#model/remedies.ts'
@@ -80,6 +81,57 @@ test('a backup records the image that ran when it began, and whether somebody as
   for (const backup of repository.Backups) {
     assert.deepEqual(imagesOfBackup(repository, backup), images)
   }
+})
+
+describe('the restore point of a deploy', () => {
+  /** Stores a restore point of `db`, which ran the image `former` then. */
+  function finishRestorePoint(cluster: BackupCluster, more: Partial<RestorePoint> = {}): void {
+    const { id, body } = serviceByName(cluster.catalog, 'db') ?? assert.fail()
+    const point: RestorePoint = {
+      ...{ Id: 'point', Deploy: 0, Index: 0, Omitted: [], Phase: 'ready', Step: 4, StepAtMs: 0 },
+      Specs: { [id]: { ...body.Spec, TaskTemplate: { ContainerSpec: { Image: 'former' } } } },
+      Volumes: [{ ID: 'data', Name: 'data', Home: cluster.node(1), Epoch: 1 }],
+      FinishedAtMs: cluster.nowMs,
+      ...more,
+    }
+    cluster.put(restorePointKind, id, point)
+    cluster.settle(minute)
+  }
+
+  test('is stored once, with its own time and images, when no undo is possible any more', () => {
+    const cluster = backedUp()
+    const { NextAtMs } = cluster.repository('data')
+    const FinishedAtMs = cluster.nowMs
+    finishRestorePoint(cluster, { Undo: { Sites: [], Nodes: [] } })
+    assert.deepEqual(cluster.running, [])
+
+    finishRestorePoint(cluster, { FinishedAtMs })
+    assert.equal(cluster.repository('data').Run?.RestorePoint?.ID, 'point')
+    cluster.reportRun('data')
+    const repository = cluster.repository('data')
+    const [added = assert.fail()] = repository.Backups
+    assert.deepEqual(
+      [added.AtMs, added.IsRequested, imagesOfBackup(repository, added)],
+      [FinishedAtMs, true, { db: 'former' }],
+    )
+    assert.deepEqual([repository.NextAtMs, cluster.running], [NextAtMs, []])
+  })
+
+  test('gets one attempt, after which the present data is backed up', () => {
+    const cluster = backedUp()
+    finishRestorePoint(cluster)
+    cluster.reportRun('data', { ...failure, IsInterrupted: true })
+    assert.deepEqual(cluster.running, ['backup data'])
+    assert.equal(cluster.repository('data').Run?.RestorePoint, undefined)
+  })
+
+  test('is not stored after a newer backup, or against a label', () => {
+    const late = backedUp()
+    finishRestorePoint(late, { FinishedAtMs: (late.repository('data').Backups[0]?.AtMs ?? 0) - 1 })
+    const stopped = backedUp({ 'mesh.backup.method': 'stop' })
+    finishRestorePoint(stopped)
+    assert.deepEqual([late.running, stopped.running], [[], []])
+  })
 })
 
 describe('the schedule of backups', () => {
