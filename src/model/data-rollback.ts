@@ -91,7 +91,7 @@ export function findReturnObstacle(
 
 /** Returns a restore point whose rollback begins. `Cause` is absent if an operator has asked for it. */
 export function beginRollback(
-  { Obstacle: _former, Undo, ...point }: RestorePoint,
+  { Obstacle: _former, Dependencies: _ended, Undo, ...point }: RestorePoint,
   nowMs: number,
   Cause?: UpdateCause,
 ): RestorePoint {

@@ -550,8 +550,6 @@ export interface RestorePointRecord {
   /** The `RestorePoint.Step` of that phase. */
   readonly step: number
   readonly error?: string
-  /** The error is that a reboot has lost the first copy, so another attempt can succeed. */
-  readonly isInterrupted?: true
   /** By volume id: why the node cannot copy a volume. */
   readonly refused?: Readonly<Record<string, string>>
   /** Something but the stack's own programs may have used its tasks or its data in the undo window. */

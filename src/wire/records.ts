@@ -203,7 +203,6 @@ const restorePointRecord: z.ZodType<RestorePointRecord> = z.object({
   step: count,
   error: line.exactOptional(),
   refused: boundedRecord(idText, line, maxNames).exactOptional(),
-  isInterrupted: z.literal(true).exactOptional(),
   isVisited: z.literal(true).exactOptional(),
 })
 

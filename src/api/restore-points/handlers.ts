@@ -30,6 +30,7 @@ const beginSchema = z.object({
   ChangesImage: z.boolean(),
   Replaced: names,
   Undo: names,
+  IsJoint: z.boolean(),
 })
 
 /** `POST /mesh/restore-points/{stack}`: begins the restore point of a deploy. The response is null without data. */
@@ -160,6 +161,10 @@ function reportOf(
     return Spec === null ? [] : renderSpec(withoutServiceAuth({ ...service.body, Spec }).Spec, view)
   })
 
+  const Dependencies = point.Dependencies?.flatMap(
+    (id) => serviceById(view.catalog, id)?.name ?? [],
+  )
+
   // A skipped restore point lacks all its volumes.
   const isSkipped = Phase === 'skipped'
   const lost = isSkipped && Obstacle ? point.Volumes.map(({ Name }) => ({ Name, ...Obstacle })) : []
@@ -177,6 +182,7 @@ function reportOf(
       : point.Volumes.map(({ Name, Home }) => ({ Name, Node: nameOfNode(view, Home) })),
     Omitted,
     Specs: specs,
+    ...(Dependencies && { Dependencies }),
     ...(UndoObstacle !== undefined && { UndoObstacle }),
     ...(Obstacle && { Obstacle }),
     ...(Rollback && { SetAside: Rollback.Folder }),

@@ -19,6 +19,7 @@ import { isNodeLost } from '#model/volumes/copies.ts'
 import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import {
+  hasVisitors,
   isActive,
   isBeingMade,
   isRollingBack,
@@ -36,7 +37,7 @@ import { isOnSharedStorage, volumesNamed, type VolumeView } from '#model/volumes
 import { conflict } from '../server/api-error.ts'
 import { isUnproven } from './rollback-target.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
-import { usedRoutePorts } from '#model/cluster/edge.ts'
+import { isPassive } from '#model/volumes/passive-services.ts'
 
 /** The state in which a restore point begins. */
 export interface BeginContext {
@@ -68,13 +69,7 @@ export function beginForDeploy(
   const { catalog } = context.view
   const { Deploy } = wanted
   const services = servicesInStack(catalog, stack)
-  const Sites = services
-    .filter(
-      (it) =>
-        wanted.Undo.includes(it.name) && it.ports.length + usedRoutePorts(catalog, it).length > 0,
-    )
-    .map(({ id }) => id)
-  const undo = Sites.length > 0 && { Undo: { Sites, Nodes: [] } }
+  const undo = planUndo(catalog, services, wanted)
 
   const earlier = restorePointOf(catalog, stack)
   if (earlier && isRollingBack(earlier)) {
@@ -105,6 +100,25 @@ export function beginForDeploy(
       ? { UndoObstacle: `the restore point lacks ${omitted?.Name ?? 'the data'}` }
       : undo
   return replaceOverlapping(catalog, stack, { ...point, Stack: stack, Deploy, ...window })
+}
+
+/** Opens the undo window for the sites of a deploy. Returns null if it updates none. */
+function planUndo(
+  catalog: CatalogReader,
+  services: readonly ServiceView[],
+  { Undo: names, IsJoint }: RestorePointRequest,
+): Pick<RestorePoint, 'Undo' | 'Dependencies'> | null {
+  const updated = services.filter(({ name }) => names.includes(name))
+  const sites = updated.filter((it) => hasVisitors(catalog, it))
+  if (sites.length === 0) return null
+  const Undo = { Sites: sites.map(({ id }) => id), Nodes: [] }
+
+  const others = updated.filter((it) => !sites.includes(it))
+  const arePassive = others.every((it) =>
+    isPassive(it.template.image, mountsOfSlots(it, writesData)),
+  )
+  const isJoint = IsJoint && sites.length === 1 && others.length > 0 && arePassive
+  return isJoint ? { Undo, Dependencies: others.map(({ id }) => id) } : { Undo }
 }
 
 /** Returns the changes that give a service a restore point of its own data, if its next spec needs one. */

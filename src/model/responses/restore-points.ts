@@ -15,6 +15,8 @@ export interface RestorePointRequest {
   readonly Replaced: readonly string[]
   /** The names of the services whose failed update may return the stack to the restore point. */
   readonly Undo: readonly string[]
+  /** It changes only the services in `Undo`, and can submit its site before the others have started. */
+  readonly IsJoint: boolean
 }
 
 /** A restore point, as operators see it. */
@@ -28,6 +30,8 @@ export interface RestorePointReport {
   readonly Omitted: readonly (OmittedData & { readonly BackupAgeMs?: number })[]
   /** The services that a rollback would change, with the spec that each would get. */
   readonly Specs: readonly ServiceSpec[]
+  /** The names of the services for which the leader lets the site's new task wait. */
+  readonly Dependencies?: readonly string[]
   /** Why a failed update does not return to it by itself. */
   readonly UndoObstacle?: string
   /** See `RestorePoint.Obstacle`. */

@@ -15,6 +15,7 @@ import {
 import { jsonEqual } from '../json-equal.ts'
 import type { ServiceSpec, UpdateCause } from '../docker.ts'
 import type { RestorePointRecord, Observed } from '../observed.ts'
+import { usedRoutePorts } from '../cluster/edge.ts'
 import { serviceById, servicesInStack, stackOfService, type ServiceView } from '../service.ts'
 
 /** The catalog kind. An object's id is its **owner**: the name of a stack, or the id of a service. */
@@ -106,8 +107,13 @@ export interface RestorePoint {
   readonly Step: number
   /** When the phase began, by the leader's wall clock. */
   readonly StepAtMs: number
-  /** How often `copying` has begun again. */
-  readonly Repeats?: number
+  /** Since when it has kept the tasks of a service from serving, while it is being made. */
+  readonly HeldAtMs?: number
+  /**
+   * The ids of the databases and caches that the deploy updates together with its site, until their updates end.
+   * They stop after the site and start before it, so that no client reaches the stack in between.
+   */
+  readonly Dependencies?: readonly string[]
   /** When the copies were finished. */
   readonly FinishedAtMs?: number
   readonly Undo?: UndoWindow
@@ -140,7 +146,7 @@ export const isRollingBack = ({ Phase }: RestorePoint): boolean =>
 
 /** Whether the leader follows the owner's tasks. */
 export const isActive = (point: RestorePoint): boolean =>
-  isBeingMade(point) || isRollingBack(point) || point.Undo !== undefined
+  isBeingMade(point) || isRollingBack(point) || (point.Undo ?? point.Dependencies) !== undefined
 
 /** Returns a restore point in its next phase. */
 export const inPhase = (
@@ -184,6 +190,10 @@ export const servicesOfOwner = (
   { Stack }: Pick<RestorePoint, 'Stack'>,
 ): ServiceView[] =>
   Stack === undefined ? [serviceById(catalog, owner) ?? []].flat() : servicesInStack(catalog, Stack)
+
+/** Whether a service has a published port or a route, at which its clients wait while it has no task. */
+export const hasVisitors = (catalog: CatalogReader, service: ServiceView): boolean =>
+  service.ports.length + usedRoutePorts(catalog, service).length > 0
 
 /** Lists the homes of a restore point's volumes. */
 export const homesOf = ({ Volumes }: RestorePoint): NodeId[] => [

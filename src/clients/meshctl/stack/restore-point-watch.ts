@@ -25,6 +25,20 @@ const mayUndo = ({ spec, written }: ServiceStep): boolean =>
   !written.deploy?.update_config?.failure_action &&
   spec.UpdateConfig?.FailureAction !== 'continue'
 
+/**
+ * Whether the leader can order the updates of a deploy: each stops first and may be undone, and only a site waits
+ * for the others.
+ */
+function isJoint(steps: readonly ServiceStep[], undone: readonly ServiceStep[]): boolean {
+  const changed = steps.filter(({ action }) => action !== 'keep')
+  const names = new Set(changed.map(({ spec }) => spec.Name))
+  const waiting = changed.filter((it) => it.dependencies.some(({ service }) => names.has(service)))
+  return (
+    waiting.length <= 1 &&
+    changed.every((it) => undone.includes(it) && it.spec.UpdateConfig?.Order !== 'start-first')
+  )
+}
+
 /** The restore point of one deploy. It does nothing if the stack has no data. */
 export class RestorePointWatch {
   readonly #session: Session
@@ -33,6 +47,7 @@ export class RestorePointWatch {
   readonly #isQuiet: boolean
   readonly #printed = new Set<string>()
   #point: RestorePointReport | null = null
+  #isJoint = false
 
   constructor(session: Session, stack: string, view: StackWaitView, isQuiet: boolean) {
     this.#session = session
@@ -46,6 +61,12 @@ export class RestorePointWatch {
     return this.#point?.SetAside !== undefined
   }
 
+  /** Whether the leader starts the new task of `service` only after the update of `dependency`. */
+  isOrdered(service: string, dependency: string): boolean {
+    const first = (this.#isJoint && this.#point?.Dependencies) || []
+    return first.includes(dependency) && !first.includes(service)
+  }
+
   /** Begins the restore point. It must precede the first write of a service. */
   async begin(steps: readonly ServiceStep[], isSwarmCompatible: boolean): Promise<void> {
     const replaced = steps.filter(({ changes }) =>
@@ -53,11 +74,14 @@ export class RestorePointWatch {
     )
     if (replaced[0] === undefined) return
 
+    const undone = isSwarmCompatible ? [] : replaced.filter(mayUndo)
+    this.#isJoint = isJoint(steps, undone)
     const body = {
       Deploy: deployNumberOf(replaced[0].spec),
       ChangesImage: replaced.some(({ changes }) => changes.some(({ field }) => field === 'Image')),
       Replaced: replaced.map(({ spec }) => spec.Name),
-      Undo: isSwarmCompatible ? [] : replaced.filter(mayUndo).map(({ spec }) => spec.Name),
+      Undo: undone.map(({ spec }) => spec.Name),
+      IsJoint: this.#isJoint,
     }
     const begun = this.#session.client.call('POST /mesh/restore-points/{}', this.#stack, { body })
     this.#show(await begun.catch(nullWithoutRestorePoint))

@@ -96,6 +96,7 @@ class Rollout {
   readonly #entries: ReadonlyMap<string, Entry>
   readonly #routeWarnings: [Entry, warning: string, problem: string][] = []
   readonly #view: StackWaitView
+  readonly #restorePoint: RestorePointWatch
 
   constructor(
     session: Session,
@@ -110,18 +111,14 @@ class Rollout {
       steps.map((step) => [step.spec.Name, { step, id: step.id, wait: null, blockedBy: null }]),
     )
     this.#view = new StackWaitView(session.io, options)
+    this.#restorePoint = new RestorePointWatch(session, stack, this.#view, options.isQuiet)
   }
 
   async run(): Promise<void> {
     const { io, client } = this.#session
     const entries = [...this.#entries.values()]
     const routes = new RouteWatch(this.#session, this.#options, (it) => this.#view.printLine(it))
-    const restorePoint = new RestorePointWatch(
-      this.#session,
-      this.#stack,
-      this.#view,
-      this.#options.isQuiet,
-    )
+    const restorePoint = this.#restorePoint
     await restorePoint.begin(
       entries.map(({ step }) => step),
       this.#options.isSwarmCompatible,
@@ -184,7 +181,8 @@ class Rollout {
   /** Submits a service if its dependencies allow it. */
   async #advance(entry: Entry): Promise<void> {
     if (!isPending(entry)) return
-    const dependencies = entry.step.action === 'keep' ? [] : entry.step.dependencies
+    const written = entry.step.action === 'keep' ? [] : entry.step.dependencies
+    const dependencies = written.filter((each) => !this.#isLeftToLeader(entry, each))
     entry.blockedBy = dependencies.find((each) => this.#check(each) === 'failed')?.service ?? null
     if (dependencies.some((each) => this.#check(each) !== 'met')) return
 
@@ -204,6 +202,16 @@ class Rollout {
     const change = entry.step.action === 'keep' ? 'none' : 'update'
     entry.wait = new ServiceWait(this.#session, this.#options, { change, isDeploy: true }, release)
     if (rejection !== null) entry.wait.fail('rejected', rejection)
+  }
+
+  /**
+   * Whether a site need not wait here for its database, because both stop for the restore point. The database's
+   * image has been pulled by then, so a failed pull still holds the site back.
+   */
+  #isLeftToLeader({ step }: Entry, { service }: ServiceDependency): boolean {
+    const { wait } = this.#entries.get(service) ?? {}
+    const isPrepared = wait?.state?.current.some(({ Status }) => Status.State === 'ready') === true
+    return isPrepared && !wait.failure && this.#restorePoint.isOrdered(step.spec.Name, service)
   }
 
   /** Reads a service back at once, before an overlapping deploy or a rollback can replace its spec. */

@@ -36,10 +36,19 @@ export function advanceRestorePoints(changeSet: ChangeSet): void {
     const pass = new OwnerPass(changeSet, owner, reviewed)
     if (isBeingMade(point)) changeSet.replaceRestorePoint(owner, advanceMaking(pass))
     else {
-      changeSet.replaceRestorePoint(owner, isRollingBack(point) ? advanceRollback(pass) : reviewed)
+      const next = isRollingBack(point) ? advanceRollback(pass) : releaseSite(pass)
+      changeSet.replaceRestorePoint(owner, next)
     }
   }
   releaseVolumes(changeSet)
+}
+
+/** Lets the site's new task start once the updates of its dependencies have ended. */
+function releaseSite({ changeSet, point }: OwnerPass): RestorePoint {
+  const { Dependencies = [], ...released } = point
+  const isUpdating = (id: string): boolean =>
+    changeSet.service(id)?.updateStatus?.State === 'updating'
+  return Dependencies.some(isUpdating) ? point : released
 }
 
 /**

@@ -13,22 +13,29 @@ import {
 } from '#model/volumes/restore-point.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { awaitsPredecessor, isPrepared } from './owner-pass.ts'
 
 const pointsOf = (changeSet: ChangeSet, service: ServiceView | undefined): RestorePoint[] =>
   service ? ownersOf(service).flatMap((owner) => changeSet.restorePointOf(owner) ?? []) : []
 
-/** Whether the predecessor of a task must go on serving, because the data is still being copied. */
+/** Whether the predecessor of a task must go on serving: the data is still being copied, or its site still runs. */
 export const awaitsCopy = (changeSet: ChangeSet, task: TaskView): boolean =>
-  pointsOf(changeSet, changeSet.service(task.serviceId)).some(
-    ({ Phase, Index }) => Phase === 'copying' && task.specVersion > Index,
-  )
+  pointsOf(changeSet, changeSet.service(task.serviceId)).some((point) => {
+    if (task.specVersion <= point.Index) return false
+    if (point.Phase !== 'stopping' || !point.Dependencies?.includes(task.serviceId)) {
+      return point.Phase === 'copying'
+    }
+    const ofSites = (point.Undo?.Sites ?? []).flatMap((id) => changeSet.tasksOf(id))
+    return ofSites.some((it) => isPrepared(it) && awaitsPredecessor(changeSet, it))
+  })
 
 /** Whether a task may not start yet: its code is later than an unfinished copy, or its backends start first. */
 export function awaitsRestorePoint(changeSet: ChangeSet, task: TaskView): boolean {
   const service = changeSet.service(task.serviceId)
   return pointsOf(changeSet, service).some((point) => {
-    if (isBeingMade(point)) return task.specVersion > point.Index
-    return service !== undefined && isRollingBack(point) && !isBackend(changeSet, point, service)
+    if (isRollingBack(point)) return service !== undefined && !isBackend(changeSet, point, service)
+    const awaitsDependency = point.Dependencies?.includes(task.serviceId) === false
+    return task.specVersion > point.Index && (isBeingMade(point) || awaitsDependency)
   })
 }
 

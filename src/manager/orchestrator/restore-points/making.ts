@@ -1,8 +1,10 @@
 // Takes a restore point from `copying` to `ready`. A restore point that fails is skipped, and the deploy goes on.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import type { TaskView } from '#model/task.ts'
 import {
+  hasVisitors,
   homesOf,
   inPhase,
   type OmittedData,
@@ -10,8 +12,7 @@ import {
   type RestorePointObstacle,
 } from '#model/volumes/restore-point.ts'
 import { groupOf } from '#model/volumes/transfer-groups.ts'
-import { requestsBeforeStop } from '../probe-requests.ts'
-import { isInPlace, mayRun, type OwnerPass } from './owner-pass.ts'
+import { awaitsPredecessor, isInPlace, isPrepared, mayRun, OwnerPass } from './owner-pass.ts'
 import { closeUndoWindow } from './undo-window.ts'
 
 /** Longest wait for the first copy. It is enough for a home to reboot. */
@@ -23,14 +24,21 @@ const maxTaskWaitMs = 15 * 60_000
 /** How long a change that needs no task, as that of a stopped service, waits for the rest of its deploy. */
 const idleMs = 5000
 
-/** Longest wait for the last changes. Visitors wait meanwhile, but a daemon has time to restart. */
-const maxFinishMs = 20_000
+/**
+ * Longest time for which a restore point keeps a service from serving, in all its phases and whatever the homes
+ * do. It is half of what visitors wait, and a daemon has time to restart.
+ */
+const maxHoldMs = 15_000
 
-/** How often the copies begin again after a home has fallen silent or has rebooted. */
-const maxRepeats = 2
+/** The part of that time in which the other tasks of an undo may stop. */
+const maxStopWaitMs = 5000
+
+/** Longest wait for `meshctl` to submit the rest of a joint update. It may have been interrupted. */
+const maxSubmitWaitMs = 30_000
 
 /** Returns the restore point after the next step, or null if no deploy has followed its start. */
-export function advanceMaking(pass: OwnerPass): RestorePoint | null {
+export function advanceMaking(before: OwnerPass): RestorePoint | null {
+  const pass = new OwnerPass(before.changeSet, before.owner, withHoldTime(before))
   const { changeSet, point } = pass
   const moved = point.Volumes.find((volume) => !isInPlace(changeSet, volume))
   if (moved !== undefined) {
@@ -39,14 +47,50 @@ export function advanceMaking(pass: OwnerPass): RestorePoint | null {
 
   if (point.Phase === 'copying') return afterCopying(pass)
   if (point.Phase === 'finishing') return afterFinishing(pass)
-  const isDue = haveStopped(pass) || pass.hasLasted(maxTaskWaitMs)
-  return isDue ? inPhase(point, 'finishing', changeSet.nowMs) : point
+  if (!haveStopped(pass) && !pass.hasLasted(maxTaskWaitMs)) return point
+  const { HeldAtMs = changeSet.nowMs } = point
+  return inPhase({ ...point, HeldAtMs }, 'finishing', changeSet.nowMs)
 }
+
+/**
+ * Notes since when a new task could start, but for the restore point. During the first copy that counts only for a
+ * site whose old task has crashed, sleeps or had to make room.
+ */
+function withHoldTime(pass: OwnerPass): RestorePoint {
+  const { changeSet, point } = pass
+  const replacesDependency = laterTasksOf(pass).some(
+    (task) => isPrepared(task) && point.Dependencies?.includes(task.serviceId),
+  )
+  const isHeld = (task: TaskView): boolean => {
+    if (!isPrepared(task) || awaitsPredecessor(changeSet, task)) return false
+    if (point.Phase === 'copying') return isSiteDown(pass, task.serviceId)
+    // The site of a joint update waits for its dependencies in any case.
+    return !replacesDependency || point.Dependencies?.includes(task.serviceId) === true
+  }
+  const { HeldAtMs = changeSet.nowMs, ...free } = point
+  const isHolding = point.Phase === 'finishing' || laterTasksOf(pass).some(isHeld)
+  return isHolding ? { ...point, HeldAtMs } : free
+}
+
+/** Whether a service has visitors and no task, although no operator had stopped it. */
+function isSiteDown({ changeSet, point }: OwnerPass, id: string): boolean {
+  const service = changeSet.service(id)
+  const saved = point.Specs[id]
+  if (service === undefined || saved === undefined || isStopped(saved.Labels)) return false
+  return hasVisitors(changeSet.catalog, service) && !changeSet.tasksOf(id).some(mayRun)
+}
+
+const hasHeld = (pass: OwnerPass, limitMs: number): boolean =>
+  pass.point.HeldAtMs !== undefined && pass.hasPassed(pass.point.HeldAtMs, limitMs)
+
+const describeDelay = (pass: OwnerPass, node: NodeId): string =>
+  `${pass.nameOf(node)} was not ready within the ${maxHoldMs / 1000} s that visitors may wait`
 
 function afterCopying(pass: OwnerPass): RestorePoint | null {
   const { changeSet, point, services } = pass
   const silent = homesOf(point).find((home) => pass.reportOf(home) === undefined)
   if (silent !== undefined) {
+    if (hasHeld(pass, maxHoldMs)) return skip(pass, { Reason: describeDelay(pass, silent) })
     const Reason = `${pass.nameOf(silent)} has not copied the data within ${maxCopyMs / 60_000} minutes`
     return pass.hasLasted(maxCopyMs) ? skip(pass, { Reason }) : point
   }
@@ -60,7 +104,7 @@ function afterCopying(pass: OwnerPass): RestorePoint | null {
   const idleAtMs = Math.max(...services.map(({ updatedAtMs }) => updatedAtMs)) + idleMs
   const isIdle = hasNewCode && later.length === 0 && changeSet.nowMs >= idleAtMs
   if (changeSet.nowMs < idleAtMs) changeSet.requeueAt(null, idleAtMs)
-  if (!later.some(isPrepared) && !isIdle) {
+  if ((!later.some(isPrepared) && !isIdle) || awaitsJointUpdate(pass)) {
     if (!pass.hasLasted(maxTaskWaitMs)) return point
     if (!hasNewCode && later.length === 0) return null
   }
@@ -72,9 +116,26 @@ function afterCopying(pass: OwnerPass): RestorePoint | null {
 const laterTasksOf = ({ tasks, point }: OwnerPass): TaskView[] =>
   tasks.filter(({ isRunnable, specVersion }) => isRunnable && specVersion > point.Index)
 
-/** Whether a task waits only for the restore point, and for the stop of its predecessor. */
-const isPrepared = (task: TaskView): boolean =>
-  task.state === 'ready' && requestsBeforeStop(task).length === 0
+/** Whether the site or one of its dependencies is about to have a new task, with which the others are to stop. */
+function awaitsJointUpdate(pass: OwnerPass): boolean {
+  const { changeSet, point } = pass
+  const prepared = laterTasksOf(pass).filter(isPrepared)
+  if (point.Dependencies === undefined || prepared.length === 0) return false
+  if (hasHeld(pass, maxStopWaitMs)) return false
+
+  const preparedAtMs = Math.max(...prepared.map(({ updatedAtMs }) => updatedAtMs))
+  const isComing = (id: string): boolean =>
+    changeSet.service(id)?.updateStatus?.State === 'updating' ||
+    !pass.hasPassed(preparedAtMs, maxSubmitWaitMs)
+  return undoneServicesOf(point).some(
+    (id) => !prepared.some(({ serviceId }) => serviceId === id) && isComing(id),
+  )
+}
+
+const undoneServicesOf = ({ Undo, Dependencies = [] }: RestorePoint): string[] => [
+  ...(Undo?.Sites ?? []),
+  ...Dependencies,
+]
 
 /**
  * Leaves out the volumes that their homes cannot copy, and the other volumes of their tasks. A program
@@ -103,28 +164,24 @@ function withoutRefusedVolumes(pass: OwnerPass): RestorePoint {
 }
 
 /**
- * Whether the copies may be finished. Any task that still runs then is paused, so the wait is only for the
- * sites of an undo, and until one new task could start.
+ * Whether the copies may be finished. Any task that still runs then is paused, so the wait is only until one
+ * new task could start, and briefly for the other tasks of an undo.
  */
 function haveStopped(pass: OwnerPass): boolean {
-  const { changeSet, point, tasks } = pass
-  const prepared = laterTasksOf(pass).filter(isPrepared)
-  const awaitsPredecessor = ({ body }: TaskView): boolean => {
-    const predecessor = changeSet.task(body.StartsAfter ?? '')
-    return predecessor !== undefined && mayRun(predecessor)
-  }
-  const isSiteStopping = tasks.some(
-    (task) => !task.isRunnable && mayRun(task) && point.Undo?.Sites.includes(task.serviceId),
+  const { point, tasks } = pass
+  if (point.HeldAtMs === undefined && laterTasksOf(pass).some(isPrepared)) return false
+
+  const undone = undoneServicesOf(point)
+  const isStopping = tasks.some(
+    (task) => !task.isRunnable && mayRun(task) && undone.includes(task.serviceId),
   )
-  return !isSiteStopping && (prepared.length === 0 || !prepared.every(awaitsPredecessor))
+  return !isStopping || hasHeld(pass, maxStopWaitMs)
 }
 
 function afterFinishing(pass: OwnerPass): RestorePoint {
   const { changeSet, point } = pass
-  const mayRepeat = (point.Repeats ?? 0) < maxRepeats
   for (const home of homesOf(point)) {
-    const { error: Err, isInterrupted } = pass.reportOf(home) ?? {}
-    if (isInterrupted && mayRepeat) return repeat(pass)
+    const Err = pass.reportOf(home)?.error
     if (Err !== undefined) {
       return skip(pass, { Reason: `${pass.nameOf(home)} has not finished it`, Err })
     }
@@ -134,19 +191,12 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
   const isSilent = (node: NodeId): boolean => !pass.reportOf(node)
   const silentHome = homesOf(point).find(isSilent)
   const silent = silentHome ?? point.Undo?.Nodes.find(isSilent)
-  if (silent !== undefined && !pass.hasLasted(maxFinishMs)) return point
+  if (silent !== undefined && !hasHeld(pass, maxHoldMs)) return point
+  if (silentHome !== undefined) return skip(pass, { Reason: describeDelay(pass, silentHome) })
 
-  const Reason = `${silent && pass.nameOf(silent)} has not answered within ${maxFinishMs / 1000} s`
-  if (silentHome !== undefined) return mayRepeat ? repeat(pass) : skip(pass, { Reason })
-  const finished = silent === undefined ? point : closeUndoWindow(point, Reason)
+  const finished =
+    silent === undefined ? point : closeUndoWindow(point, describeDelay(pass, silent))
   return { ...inPhase(finished, 'ready', changeSet.nowMs), FinishedAtMs: changeSet.nowMs }
-}
-
-/** Begins the copies again. The stack cannot work without that home, so the wait costs its visitors little. */
-function repeat({ point, changeSet }: OwnerPass): RestorePoint {
-  const { Undo, Repeats = 0 } = point
-  const window = Undo && { Undo: { ...Undo, Nodes: [] } }
-  return inPhase({ ...point, ...window, Repeats: Repeats + 1 }, 'copying', changeSet.nowMs)
 }
 
 function skip({ point, changeSet }: OwnerPass, Obstacle: RestorePointObstacle): RestorePoint {

@@ -1,4 +1,5 @@
 // One restore point in one pass, with the services and tasks that it concerns.
+import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { RestorePointRecord } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -10,6 +11,7 @@ import {
   type RestorePoint,
 } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { requestsBeforeStop } from '../probe-requests.ts'
 
 /** What the rules for one restore point read. The owner's services are in the scope of the pass. */
 export class OwnerPass {
@@ -47,6 +49,14 @@ export class OwnerPass {
     return false
   }
 
+  /** Whether `limitMs` have passed since a time, under any leader. Otherwise it asks for a pass at that time. */
+  hasPassed(sinceMs: number, limitMs: number): boolean {
+    const { nowMs } = this.changeSet
+    if (nowMs - sinceMs >= limitMs || isInFuture(sinceMs, nowMs)) return true
+    this.changeSet.requeueAt(null, sinceMs + limitMs)
+    return false
+  }
+
   /** Whether the leader has given a node up. */
   isDown(node: NodeId): boolean {
     return (this.changeSet.node(node)?.state ?? 'down') === 'down'
@@ -61,6 +71,16 @@ export class OwnerPass {
 export function isInPlace({ volumes }: ChangeSet, { ID, Home, Epoch }: CopiedVolume): boolean {
   const volume = volumes.get(ID)
   return volume?.home === Home && volume.epoch === Epoch
+}
+
+/** Whether a task waits only for the restore point, and for the stop of its predecessor. */
+export const isPrepared = (task: TaskView): boolean =>
+  task.isRunnable && task.state === 'ready' && requestsBeforeStop(task).length === 0
+
+/** Whether the task that a stop-first task replaces may still run. */
+export function awaitsPredecessor(changeSet: ChangeSet, { body }: TaskView): boolean {
+  const predecessor = changeSet.task(body.StartsAfter ?? '')
+  return predecessor !== undefined && mayRun(predecessor)
 }
 
 /** Whether a task's container may run now. */

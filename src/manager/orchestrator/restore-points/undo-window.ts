@@ -9,6 +9,8 @@ import { isJob } from '#model/jobs/job.ts'
 import { stackOfService, type ServiceView } from '#model/service.ts'
 import { holdsSlot, taskById, type TaskView } from '#model/task.ts'
 import { isCachePath } from '#model/volumes/image-volumes.ts'
+import { classifyTaskMounts } from '#model/volumes/mounts.ts'
+import { isPassive } from '#model/volumes/passive-services.ts'
 import { isRollingBack, type RestorePoint } from '#model/volumes/restore-point.ts'
 import { usesByName } from '#model/volumes/users.ts'
 import type { ChangeSet } from '../change-set.ts'
@@ -30,7 +32,7 @@ export function reviewUndoWindow(pass: OwnerPass): RestorePoint {
   const live = tasks.flatMap(({ node, hasEnded }) => (hasEnded ? [] : (node ?? [])))
   const Nodes = [...new Set([...Undo.Nodes, ...live])]
   const obstacle =
-    findOtherUse(pass) ?? findOtherCode(pass, Undo.Sites) ?? findWayIn(pass, Undo.Sites)
+    findOtherUse(pass) ?? findWayIn(pass, Undo.Sites) ?? findOtherCode(pass, Undo.Sites)
   return obstacle ? closeUndoWindow(point, obstacle) : { ...point, Undo: { ...Undo, Nodes } }
 }
 
@@ -61,14 +63,18 @@ function findOtherUse(pass: OwnerPass): string | undefined {
   )
 }
 
-/** Finds a job that runs, a new version of another service that has started, and the end of the update. */
+/** Finds a program that may do work of its own or confirm writes from memory, and the end of the update. */
 function findOtherCode(pass: OwnerPass, sites: readonly string[]): string | undefined {
-  const { changeSet, point, services } = pass
-  for (const { id, name, body } of services) {
+  const { changeSet, services } = pass
+  for (const service of services) {
+    const { id, name, body } = service
     const started = changeSet.tasksOf(id).filter(mayRun)
     if (isJob(body.Spec.Mode) && started.length > 0) return `job ${name} has run`
-    const isLater = started.some(({ specVersion }) => specVersion > point.Index)
-    if (isLater && !sites.includes(id)) return `the new version of ${name} has started`
+    const isKnown = (task: TaskView): boolean =>
+      isPassive(task.spec.image, classifyTaskMounts(task, service))
+    if (!sites.includes(id) && !started.every(isKnown)) {
+      return `${name} was running, and may have confirmed writes that the restore point lacks`
+    }
   }
 
   const isUpdating = ({ id, updateStatus }: ServiceView): boolean =>
@@ -124,7 +130,8 @@ function leadsInside({ clients, destination }: AccessWay): boolean {
 /** Whether a failure of a service's update would now begin a rollback with the data. */
 export function canUndo(changeSet: ChangeSet, service: ServiceView): boolean {
   const point = changeSet.restorePointOf(stackOfService(service) ?? '')
-  return point?.Phase === 'ready' && point.Undo?.Sites.includes(service.id) === true
+  if (point?.Phase !== 'ready' || point.Undo === undefined) return false
+  return [...point.Undo.Sites, ...(point.Dependencies ?? [])].includes(service.id)
 }
 
 /** Begins the rollback of a service's stack, for which `canUndo` holds. */

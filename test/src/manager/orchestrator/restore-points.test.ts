@@ -9,7 +9,12 @@ import type { ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
 import { namespaceLabel } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
-import { homesOf, restorePointOf, type RestorePoint } from '#model/volumes/restore-point.ts'
+import {
+  homesOf,
+  isActive,
+  restorePointOf,
+  type RestorePoint,
+} from '#model/volumes/restore-point.ts'
 import { isHeld, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import {
@@ -21,6 +26,8 @@ import {
 
 const Labels = { [namespaceLabel]: 'shop' }
 const port = (PublishedPort: number) => ({ Ports: [{ PublishedPort, TargetPort: 80 }] })
+
+const rows = volumeMount('rows', { Target: '/var/lib/mysql' })
 
 type Report = Omit<RestorePointRecord, 'step'>
 
@@ -37,7 +44,7 @@ class Shop extends HomeCluster {
       Labels,
       EndpointSpec: port(80),
     })
-    this.deploy('db', { on: 'b', mounts: [volumeMount('rows')], Labels, ...db })
+    this.deploy('db', { on: 'b', mounts: [rows], Labels, ...db })
     this.wait(10_000)
     this.failingImages.add('bad')
   }
@@ -64,11 +71,16 @@ class Shop extends HomeCluster {
   }
 
   /** Does what `stack deploy` does, for new images by the names of their services. */
-  release(images: Readonly<Record<string, string>>): void {
+  release(images: Readonly<Record<string, string>>, Replaced = Object.keys(images)): void {
     const Deploy = ++this.#deploys
-    const Replaced = Object.keys(images)
     this.apply(
-      beginForDeploy(this, 'shop', { Deploy, ChangesImage: true, Replaced, Undo: Replaced }),
+      beginForDeploy(this, 'shop', {
+        Deploy,
+        ChangesImage: true,
+        Replaced,
+        Undo: Replaced,
+        IsJoint: true,
+      }),
     )
     for (const [name, image] of Object.entries(images)) {
       this.patchSpec(name, withDeployNumber(this.specWith(name, image), Deploy))
@@ -179,7 +191,7 @@ const job = { Mode: { ReplicatedJob: {} }, Labels }
 /** What may happen between the copy and the failure, with the reason for which it rules out an undo. */
 const obstacles: Record<string, [reason: RegExp, act: (shop: Shop) => unknown]> = {
   'a job runs': [/job cron has run/, (it) => it.addService('cron', job)],
-  'a worker starts': [/new version of worker/, (it) => it.addService('worker', { Labels })],
+  'a worker starts': [/worker was running/, (it) => it.addService('worker', { Labels })],
   'the database gets a port': [
     /db has served clients/,
     (it) => it.patchSpec('db', { EndpointSpec: port(5432) }),
@@ -214,7 +226,7 @@ for (const [name, db] of Object.entries<StatefulOptions>({
   'a port of its own': { EndpointSpec: port(5432) },
   "the host's network": {
     TaskTemplate: {
-      ContainerSpec: { Image: 'db', Mounts: [volumeMount('rows')] },
+      ContainerSpec: { Image: 'db', Mounts: [rows] },
       Networks: [{ Target: 'host' }],
     },
   },
@@ -250,6 +262,7 @@ for (const [event, report] of Object.entries<Report | null>({
 test('a second failed deploy keeps the restore point, and a rollback returns to the specs of its time', () => {
   const shop = new Shop()
   shop.startRelease({ web: 'bad', db: 'v2' })
+  shop.reportPhase('ready', { b: { isVisited: true } })
   shop.wait(10_000)
   const { Id } = shop.point
   shop.release({ web: 'bad2', db: 'v3' })
@@ -279,20 +292,91 @@ test('a copy that fails, or is not made in time, does not count and holds no tas
   }
 })
 
-test('after a reboot of a home the copies begin again, and the new version waits for them', () => {
-  for (const report of [{ error: 'lost', isInterrupted: true } as const, null]) {
-    const shop = new Shop()
-    shop.release({ web: 'bad' })
-    shop.finish('copying')
-    shop.finish('finishing', { b: report })
-    shop.wait(20_000)
-    assert.deepEqual(shop.started, ['db db'])
+test('a stopped site waits for a silent home for 15 s, and no longer', () => {
+  const shop = new Shop()
+  shop.release({ web: 'v2' })
+  shop.finish('copying')
+  shop.finish('finishing', { b: null })
+  shop.wait(14_000)
+  assert.deepEqual(shop.started, ['db db'])
 
-    for (const phase of ['copying', 'finishing', 'preparing', 'installing'] as const) {
-      shop.finish(phase)
-    }
-    assert.deepEqual(shop.started, ['db db', 'web db'])
-  }
+  shop.wait(1000)
+  assert.deepEqual([shop.point.Phase, shop.started], ['skipped', ['db db', 'web v2']])
+  assert.match(shop.point.Obstacle?.Reason ?? '', /b was not ready within the 15 s/)
+})
+
+test('the 15 s begin in the first copy if the old task ends during it', () => {
+  const shop = new Shop()
+  const old = shop.site
+  shop.release({ web: 'v2' })
+  shop.wait(60_000)
+  shop.report(old, 'failed')
+  shop.wait(10_000)
+  shop.finish('copying')
+  assert.equal(shop.point.Phase, 'finishing')
+
+  shop.wait(5000)
+  assert.deepEqual([shop.point.Phase, shop.started], ['skipped', ['db db', 'web v2']])
+})
+
+for (const [Image, Mounts, phase] of [
+  ['cloudflare/cloudflared', [], 'ready'],
+  ['shop/bot', [volumeMount('state')], 'ready'],
+  ['redis:8', [volumeMount('state')], 'ready'],
+  ['mongo-express', [volumeMount('state')], 'ready'],
+  ['redis:8', [], 'preparing'],
+  ['docker.io/library/mongo:8', [volumeMount('state')], 'preparing'],
+] as const) {
+  const outcome = phase === 'ready' ? 'pauses' : 'is undone'
+  test(`a failed release ${outcome} beside ${Image} with ${Mounts.length} volumes`, () => {
+    const shop = new Shop()
+    shop.deploy('other', { Labels, TaskTemplate: { ContainerSpec: { Image, Mounts } } })
+    shop.wait(10_000)
+    shop.startRelease({ web: 'bad' })
+    shop.converge()
+    assert.equal(shop.point.Phase, phase)
+    assert.equal(
+      shop.point.UndoObstacle?.startsWith('other was running') ?? false,
+      phase === 'ready',
+    )
+  })
+}
+
+test('a database that is updated with its site stops with it, starts first, and is undone with it', () => {
+  const shop = new Shop()
+  shop.release({ db: 'v2' }, ['db', 'web'])
+  shop.finish('copying')
+  assert.deepEqual(shop.started, ['db db', 'web db'])
+
+  shop.patchSpec('web', withDeployNumber(shop.specWith('web', 'bad'), shop.point.Deploy))
+  shop.converge()
+  assert.deepEqual(shop.started, [])
+  shop.finish('finishing')
+  assert.deepEqual([shop.point.Phase, shop.started], ['ready', ['db v2']])
+
+  shop.wait(6000)
+  shop.finish('preparing')
+  shop.finish('installing')
+  assert.deepEqual(shop.started, ['db db', 'web db'])
+})
+
+test('a database that fails in a joint update is undone before the new site has run', () => {
+  const shop = new Shop()
+  shop.startRelease({ db: 'bad', web: 'v2' })
+  shop.converge()
+  shop.finish('preparing')
+  shop.finish('installing')
+  assert.deepEqual(shop.started, ['db db', 'web db'])
+})
+
+test('a database is updated alone if its site is not submitted', () => {
+  const shop = new Shop()
+  shop.release({ db: 'v2' }, ['db', 'web'])
+  shop.finish('copying')
+  shop.wait(30_000)
+  shop.finish('finishing')
+  shop.wait(6000)
+  assert.deepEqual([shop.started, isActive(shop.point)], [['db v2', 'web db'], false])
 })
 
 test('a volume that its home cannot copy is left out, which rules out an undo', () => {
