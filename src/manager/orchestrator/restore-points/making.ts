@@ -1,6 +1,7 @@
 // Takes a restore point from `copying` to `ready`. A restore point that fails is skipped, and the deploy goes on.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
+import { isPresent, presenceOf } from '#model/observed.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import type { TaskView } from '#model/task.ts'
 import {
@@ -15,7 +16,7 @@ import { groupOf } from '#model/volumes/transfer-groups.ts'
 import { awaitsPredecessor, isInPlace, isPrepared, mayRun, OwnerPass } from './owner-pass.ts'
 import { closeUndoWindow } from './undo-window.ts'
 
-/** Longest wait for the first copy. It is enough for a home to reboot. */
+/** Longest wait for the first copy, and for the last changes while no task waits. It is enough for a home to reboot. */
 const maxCopyMs = 5 * 60_000
 
 /** Longest wait for a task of the deploy, and then for its predecessor to stop. */
@@ -47,14 +48,14 @@ export function advanceMaking(before: OwnerPass): RestorePoint | null {
 
   if (point.Phase === 'copying') return afterCopying(pass)
   if (point.Phase === 'finishing') return afterFinishing(pass)
-  if (!haveStopped(pass) && !pass.hasLasted(maxTaskWaitMs)) return point
-  const { HeldAtMs = changeSet.nowMs } = point
-  return inPhase({ ...point, HeldAtMs }, 'finishing', changeSet.nowMs)
+  const isDue = haveStopped(pass) || pass.hasLasted(maxTaskWaitMs)
+  return isDue ? inPhase(point, 'finishing', changeSet.nowMs) : point
 }
 
 /**
  * Notes since when a new task could start, but for the restore point. During the first copy that counts only for a
- * site whose old task has crashed, sleeps or had to make room.
+ * site whose old task has crashed, sleeps or had to make room. It does not count while the task's own node is dead,
+ * so a restore point outlasts a reboot.
  */
 function withHoldTime(pass: OwnerPass): RestorePoint {
   const { changeSet, point } = pass
@@ -63,13 +64,13 @@ function withHoldTime(pass: OwnerPass): RestorePoint {
   )
   const isHeld = (task: TaskView): boolean => {
     if (!isPrepared(task) || awaitsPredecessor(changeSet, task)) return false
+    if (!task.node || !isPresent(presenceOf(changeSet.observed, task.node))) return false
     if (point.Phase === 'copying') return isSiteDown(pass, task.serviceId)
     // The site of a joint update waits for its dependencies in any case.
     return !replacesDependency || point.Dependencies?.includes(task.serviceId) === true
   }
   const { HeldAtMs = changeSet.nowMs, ...free } = point
-  const isHolding = point.Phase === 'finishing' || laterTasksOf(pass).some(isHeld)
-  return isHolding ? { ...point, HeldAtMs } : free
+  return laterTasksOf(pass).some(isHeld) ? { ...point, HeldAtMs } : free
 }
 
 /** Whether a service has visitors and no task, although no operator had stopped it. */
@@ -191,7 +192,7 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
   const isSilent = (node: NodeId): boolean => !pass.reportOf(node)
   const silentHome = homesOf(point).find(isSilent)
   const silent = silentHome ?? point.Undo?.Nodes.find(isSilent)
-  if (silent !== undefined && !hasHeld(pass, maxHoldMs)) return point
+  if (silent !== undefined && !hasHeld(pass, maxHoldMs) && !pass.hasLasted(maxCopyMs)) return point
   if (silentHome !== undefined) return skip(pass, { Reason: describeDelay(pass, silentHome) })
 
   const finished =

@@ -305,6 +305,18 @@ test('a stopped site waits for a silent home for 15 s, and no longer', () => {
   assert.match(shop.point.Obstacle?.Reason ?? '', /b was not ready within the 15 s/)
 })
 
+test("a restore point outlasts a reboot of the site's own node, on which no task could start", () => {
+  const shop = new Shop()
+  shop.release({ web: 'v2' })
+  shop.finish('copying')
+  shop.setMember('a', 'dead')
+  shop.wait(60_000)
+  shop.setMember('a', 'alive')
+  shop.wait(10_000)
+  shop.finish('finishing')
+  assert.deepEqual([shop.point.Phase, shop.started], ['ready', ['db db', 'web v2']])
+})
+
 test('the 15 s begin in the first copy if the old task ends during it', () => {
   const shop = new Shop()
   const old = shop.site
