@@ -4,6 +4,7 @@ import type { Random } from '#mesh/base/random.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Task } from '#model/docker.ts'
 import type { ServiceView } from '#model/service.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
 import { holdsSlot, type TaskView } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
@@ -67,7 +68,8 @@ export function keptMountsOf(
 /** Whether a folder has a home, or is to get one. Several replicas keep only the home that one had. */
 function hasFolderHome(reader: HomeReader, service: ServiceView, mount: ClassifiedMount): boolean {
   if (ownVolumeOf(reader, service, mount) !== undefined) return true
-  return mount.class === 'kept' && keepsFolders(reader.catalog)
+  // The last tasks of a service that is scaled to zero may have been several replicas.
+  return mount.class === 'kept' && !isScaledToZero(service.mode) && keepsFolders(reader.catalog)
 }
 
 /** The slot of a replicated service that has its kept volumes. Null if it mounts no such volume. */

@@ -28,6 +28,9 @@ const maxKeptPaths = 32
 const wantsKeeping = ({ body: { Spec } }: ServiceView): boolean =>
   deployNumberOf(Spec) > 0 && mayKeepAnonymous(Spec)
 
+const isSingle = ({ mode }: ServiceView): boolean =>
+  mode.kind === 'replicated' && mode.replicas <= 1
+
 const canKeep = (changeSet: ChangeSet): boolean =>
   keepsVolumes(changeSet) && nodesOlderThan(changeSet.catalog, firstRelease).length === 0
 
@@ -47,8 +50,7 @@ export function anonymousVolumesOfNewTask(
 /** Further replicas get none, because they could share the volume with the replica that has the data. */
 function mountsOfSlot(changeSet: ChangeSet, service: ServiceView, slot: number): readonly Mount[] {
   if (service.body.KeptPaths === undefined) return []
-  const isSingle = service.mode.kind === 'replicated' && service.mode.replicas <= 1
-  const hasData = isSingle || slot === (homeSlotOf(changeSet, service) ?? slot)
+  const hasData = isSingle(service) || slot === (homeSlotOf(changeSet, service) ?? slot)
   return hasData ? namedAnonymousMountsOf(service.body) : []
 }
 
@@ -62,8 +64,9 @@ export function keepAnonymousVolumes(changeSet: ChangeSet): TaskView[] {
   for (const current of changeSet.services()) {
     const tasks = changeSet.tasksOf(current.id).filter((it) => it.isRunnable && !it.hasEnded)
     const started = tasks.filter((task) => !isUnstarted(task))
-    // In the middle of a start-first update, it is open which task has the data.
-    const isSettled = new Set(started.map(({ slot }) => slot)).size === started.length
+    // In the middle of a start-first update or of a scale-down, it is open which task has the data.
+    const slots = new Set(started.map(({ slot }) => slot))
+    const isSettled = slots.size === started.length && !(isSingle(current) && slots.size > 1)
     const service = isSettled ? withNewPaths(changeSet, current, tasks) : current
 
     for (const task of tasks) {

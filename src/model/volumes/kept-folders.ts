@@ -5,6 +5,7 @@ import { nodesOlderThan } from '../cluster/node-versions.ts'
 import { cleanPath, pathsDownTo } from '../formats/posix-path.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
 import { serviceView, stackOfService, type ServiceView } from '../service.ts'
+import { modeView } from '../service-mode.ts'
 import { classifyMounts, maxVolumeNameLength, writesData, type ClassifiedMount } from './mounts.ts'
 
 /** Whether the name of a volume is that of a kept folder, or of a kept file. */
@@ -23,7 +24,9 @@ const isKeepable = ({ class: kind, source }: ClassifiedMount): boolean =>
   !source.includes('{{') &&
   new TextEncoder().encode(source).length <= maxVolumeNameLength
 
-function hasOneReplica({ mode, mesh }: ServiceView): boolean {
+/** It reads the mode of the spec, because the view of any stopped service has no replicas. */
+function hasOneReplica({ body, mesh }: ServiceView): boolean {
+  const mode = modeView(body.Spec.Mode)
   if (mode.kind === 'replicated') return mode.replicas <= 1 && mesh.traffic.scale === null
   return mode.kind === 'replicated-job' && Math.min(mode.maxConcurrent, mode.completions) <= 1
 }
@@ -64,7 +67,8 @@ export function withKeptFolders(
   mounts: readonly ClassifiedMount[],
 ): readonly ClassifiedMount[] {
   const isSingle = hasOneReplica(service)
-  if (!mounts.some(isKeepable) || !(isSingle || service.mode.kind === 'replicated')) return mounts
+  const isReplicated = modeView(service.body.Spec.Mode).kind === 'replicated'
+  if (!mounts.some(isKeepable) || !(isSingle || isReplicated)) return mounts
   const ofScope = writtenFoldersByScope(catalog.list('service')).get(nestingScopeOf(service))
   // A task may have other mounts than its service has now.
   const own = writtenFolders(mounts)

@@ -96,6 +96,15 @@ describe("an image's VOLUME", () => {
     assert.deepEqual(after?.body.KeptVolumes, [cluster.volume.id])
   })
 
+  test('is taken over only from the replica that a scale-down leaves', () => {
+    const cluster = clusterWith({ replicas: 3 })
+    cluster.scale('db', 1)
+    cluster.pass()
+    assert.ok(cluster.tasks.every(({ isRunnable, body }) => isRunnable || !body.AnonymousVolumes))
+    cluster.converge()
+    assert.deepEqual(cluster.homes, [`${volume}@${cluster.placeOf('db')}`])
+  })
+
   test("withdraws a site's defaults, but not what its file says", () => {
     assert.equal(rolloutOf(), 'stop-first pause')
     assert.equal(rolloutOf('rollback'), 'stop-first rollback')

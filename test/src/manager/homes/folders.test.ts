@@ -3,6 +3,7 @@ import { describe, test } from 'node:test'
 import { findVolumeProblem } from '#manager/homes/locate.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
+import { stoppedLabel } from '#model/labels/service-labels.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { isNewToVolume } from '#model/volumes/foreign-writers.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
@@ -183,6 +184,25 @@ describe('a folder of a single replica', () => {
 })
 
 describe('no folder is kept', () => {
+  const stop = { Labels: { [stoppedLabel]: 'true' } }
+  for (const [name, Mode, change] of [
+    ['a global service that is stopped', { Global: {} }, stop],
+    ['replicas that are stopped', { Replicated: { Replicas: 3 } }, stop],
+    [
+      'replicas that are scaled to zero',
+      { Replicated: { Replicas: 3 } },
+      { Mode: { Replicated: { Replicas: 0 } } },
+    ],
+  ] as const) {
+    test(`for ${name}`, () => {
+      const cluster = new HomeCluster()
+      cluster.deploy('db', { ...inFolder, Mode })
+      cluster.patchSpec('db', change)
+      cluster.wait(4000)
+      assert.deepEqual(cluster.homes, [])
+    })
+  }
+
   const cases: Record<string, StatefulOptions> = {
     'several replicas': { ...inFolder, replicas: 2 },
     'a global service': { ...inFolder, Mode: { Global: {} } },
