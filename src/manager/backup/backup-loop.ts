@@ -8,7 +8,7 @@ import type { ClusterView } from '#model/observed.ts'
 import { decodeRunRecord } from '#wire/backup-record.ts'
 import { ClockStepMeter } from '../leader/clock-step-meter.ts'
 import { whileLeader, type LeaderTerm, type WhileLeaderDeps } from '../leader/while-leader.ts'
-import { planBackups } from './planning/plan.ts'
+import { idleUntilMs, planBackups } from './planning/plan.ts'
 
 /** What the loop needs of the daemon. */
 export interface BackupLoopDeps extends WhileLeaderDeps {
@@ -40,6 +40,8 @@ class BackupLoop {
   readonly #records = new Map<string, RunRecord>()
   readonly #clockSteps: ClockStepMeter
   #leadsSinceMs: number | null = null
+  /** The catalog that has needed no change, and until when that holds. A plan reads every volume. */
+  #idle = { index: -1, untilMs: 0 }
 
   constructor({ controller, scope }: LeaderTerm, deps: BackupLoopDeps) {
     this.#deps = deps
@@ -62,6 +64,7 @@ class BackupLoop {
     const nowMs = clock.nowMs()
     const wasClockSet = this.#clockSteps.take(nowMs) !== 0
     if (wasClockSet || this.#leadsSinceMs === null) this.#leadsSinceMs = nowMs
+    else if (catalog.index === this.#idle.index && nowMs < this.#idle.untilMs) return
 
     const transactions = [
       ...planGrants(catalog, derivePassword).map((change) => [change]),
@@ -75,6 +78,9 @@ class BackupLoop {
         newRunId: () => generateId(random),
       }),
     ]
+    const untilMs = transactions.length === 0 ? idleUntilMs(catalog, nowMs) : nowMs
+    this.#idle = { index: catalog.index, untilMs }
+
     for (const changes of transactions) {
       if (signal.aborted) return
       // A nearly full disk must neither end the backups nor leave a volume held.

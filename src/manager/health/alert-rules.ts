@@ -1,4 +1,6 @@
 // The lists of the rules that give alerts: the leader's, and each manager's own.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '#model/catalog-object.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { backupReportsOf } from '../backup/planning/status.ts'
@@ -27,13 +29,25 @@ import { lostVolumes, stuckTransfers } from './volume-rules.ts'
 /** The state that the leader's alert rules read. */
 type ClusterFacts = HealthFacts & ServiceFacts & Pick<Examination, 'clusterId' | 'expiries'>
 
+/** The verdicts on the backups of one state of the catalog, and the minute for which they hold. */
+const cachedFor = memoize((_revision: object) => ({ minute: -1, verdicts: [] as Verdict[] }))
+
+/** Judges the backups. That reads every volume, and without a change, time only makes a backup overdue. */
+function backupVerdicts(catalog: CatalogReader, nowMs: number): Verdict[] {
+  const cached = cachedFor(catalog.revision)
+  const minute = Math.floor(nowMs / 60_000)
+  if (cached.minute === minute) return cached.verdicts
+  const verdicts = backupReportsOf(catalog, nowMs).flatMap(backupConditions)
+  return Object.assign(cached, { minute, verdicts }).verdicts
+}
+
 /** Lists all conditions of the cluster in small groups, between which the caller may pause. */
 export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
   const { view, nowMs, clusterId, caNotAfterMs, expiries = [] } = facts
   const nodes = nodesOf(view.catalog)
   yield nodes.flatMap((node) => [...nodeDown(view, node), ...unusableDisk(view, node)])
   yield addressConditions(view, nowMs)
-  yield backupReportsOf(view.catalog, nowMs).flatMap(backupConditions)
+  yield backupVerdicts(view.catalog, nowMs)
   yield [...checkCa(caNotAfterMs, nowMs), ...edgeCertificates(facts)]
   yield stuckTransfers(facts)
   yield lostVolumes(view)

@@ -51,8 +51,11 @@ const restFactor = 200
  * volume.
  */
 const startupMs = 250
-/** Pause after the measurement of a kept folder, for each such folder. 500 cost one walk a minute. */
-const pausePerFolderMs = 120
+/**
+ * Pause after the measurement of a kept folder, for each such folder. 500 get one walk in five minutes,
+ * because the start of a confined program alone takes 0.1 s of CPU.
+ */
+const pausePerFolderMs = 600
 const maxRestMs = 6 * 3_600_000
 /**
  * An idle volume is not measured while its file system's usage changes by less than `bytes`, for at

@@ -78,6 +78,8 @@ const retryDelaysMs = [5 * minuteMs, 30 * minuteMs, 180 * minuteMs]
 const firstTrialDelayMs = 2 * minuteMs
 const trialIntervalMs = 7 * dayMs
 const maxRunMs = 2 * dayMs
+/** Longest time without a plan, in case `idleUntilMs` overlooks something that becomes due. */
+const maxIdleMs = 10 * minuteMs
 /** A backup that is due on another target this soon joins a run, so that its tasks are paused once. */
 const maxAdvanceMs = minuteMs
 /** Most nodes that have a run at the same time. The managers run a program for each such node. */
@@ -113,6 +115,21 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
   if (changes.length === 0) return startRuns(subjects, input)
   return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
+}
+
+/**
+ * Returns until when `planBackups` stays without a result, if it has none now and the catalog does not
+ * change. That is `nowMs` while any run is under way or is to be repeated.
+ */
+export function idleUntilMs(catalog: CatalogReader, nowMs: number): number {
+  const isBusy = ({ Run, Restore, Requested, Interruptions }: BackupRepository): boolean =>
+    (Run ?? Restore ?? Requested ?? Interruptions) !== undefined
+  if (repositoriesOf(catalog).some(isBusy)) return nowMs
+
+  return backupSubjectsOf(catalog)
+    .filter(({ isCovered }) => isCovered)
+    .map((subject) => Math.min(subject.body.NextAtMs ?? Infinity, trialDueMs(subject, nowMs)))
+    .reduce((first, dueMs) => Math.min(first, dueMs), nowMs + maxIdleMs)
 }
 
 /** Adds an operator's request for a run. */

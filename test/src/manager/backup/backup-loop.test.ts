@@ -25,7 +25,7 @@ function restoringOnDownNode(): BackupCluster {
   return cluster
 }
 
-function lead({ mesh }: BackupCluster, clock: FakeClock): Disposable {
+function lead({ mesh }: BackupCluster, clock: FakeClock, derivePassword = () => 'p'): Disposable {
   const node: BackupLoopDeps['node'] = {
     self: mesh.self,
     barrier: async () => {},
@@ -38,8 +38,34 @@ function lead({ mesh }: BackupCluster, clock: FakeClock): Disposable {
     },
   }
   const random = new SeededRandom(1)
-  return manageBackups({ node, view: mesh.view, clock, random, log, derivePassword: () => 'p' })
+  return manageBackups({ node, view: mesh.view, clock, random, log, derivePassword })
 }
+
+test('an idle leader plans rarely, and still starts a backup on time', async () => {
+  const cluster = new BackupCluster()
+  cluster.addVolume('data', 1)
+  cluster.putService('db', ['data'], { 'mesh.backup': '37 * * * *' })
+  cluster.addTarget()
+  cluster.settle()
+  for (const elapsedMs of [minuteMs, 3 * minuteMs]) {
+    cluster.settle(elapsedMs)
+    cluster.reportRun('data')
+    while (cluster.repository('cluster').Run) cluster.reportRun('cluster')
+  }
+
+  const clock = new FakeClock()
+  clock.nowMs = () => cluster.nowMs + clock.monotonicMs()
+  let plans = 0
+  const derivePassword = (): string => {
+    plans++
+    return 'p'
+  }
+  using _loop = lead(cluster, clock, derivePassword)
+  await clock.run(33 * minuteMs - 1000)
+  assert.deepEqual([cluster.running, plans < 10], [[], true])
+  await clock.run(4000)
+  assert.deepEqual(cluster.running, ['backup data'])
+})
 
 for (const stepMinutes of [120, -120]) {
   test(`a restore waits for its node again after a clock step of ${stepMinutes} minutes`, async () => {
