@@ -97,6 +97,7 @@ const needs = {
   'restore-point': [...engines, ...registry, 'rsync'],
   volume: [...engines, ...registry, 'tc', 'initdb', 'pgbench', 'rsync'],
   backup: [...engines, 'restic', 'rclone', 'openssl', 'micromamba'],
+  commands: [...engines, ...history, 'restic', 'rclone', 'rsync'],
   flood: ['gunicorn'],
   wake: engines,
 } as const satisfies Record<string, readonly Requirement[]>

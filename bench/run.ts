@@ -6,6 +6,7 @@ import { availableParallelism } from 'node:os'
 import { measureAddress } from './address.ts'
 import { parseArguments, usage, type BenchArguments, type BenchOptions } from './arguments.ts'
 import { measureBackup } from './backup.ts'
+import { measureCommands } from './commands/measure-commands.ts'
 import { measureDeploy } from './deploy.ts'
 import { measureEdge } from './edge/measure-edge.ts'
 import { measureFailover } from './failover.ts'
@@ -80,6 +81,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'restore-point': (options) => measureRestorePoint({ rounds: 3, megabytes: 1000, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
   backup: (options) => measureBackup({ rounds: 3, megabytes: 1000, ...options }),
+  commands: (options) => measureCommands({ rounds: 5, services: 20, megabytes: 500, ...options }),
   flood: (options) => measureFlood({ seconds: 30, ...options }),
   wake: (options) => measureWake({ rounds: 7, ...options }),
 }
