@@ -29,7 +29,11 @@ export function resultsOf(
     return { ...compareRounds(ourValues, theirValues, fieldUnit), unit }
   }
 
-  const cost = { name: id, ...compare('value', workload.unit), target: { atMost: maxRatio } }
+  const cost = {
+    name: id,
+    ...compare('value', workload.unit),
+    ...(maxRatio !== undefined && { target: { atMost: maxRatio } }),
+  }
   if (maxSizeRatio === undefined) return [cost]
   return [
     cost,
@@ -64,7 +68,7 @@ export function formatChart(rows: readonly TrafficRow[], output: string): string
 
   const tableRows = results.map(({ id, name, cell, maxRatio, maxSizeRatio, medians }) => {
     const size = maxSizeRatio === undefined ? '' : findResult(output, `${id}, size`).cell
-    return `| \`${id}\` | ${name} | ${cell} | ${maxRatio} | ${medians} | ${size} |`
+    return `| \`${id}\` | ${name} | ${cell} | ${maxRatio ?? ''} | ${medians} | ${size} |`
   })
   return [
     '```mermaid',

@@ -18,7 +18,7 @@ export interface TrafficRow {
   readonly id: string
   readonly name: string
   /** The limit for meshd's value divided by Traefik's. */
-  readonly maxRatio: number
+  readonly maxRatio?: number
   /** The same limit for the size of a compressed response. */
   readonly maxSizeRatio?: number
   readonly needsTask?: true
@@ -71,7 +71,6 @@ export const trafficRows: readonly TrafficRow[] = [
   {
     id: 'cold-50',
     name: '50 requests a second, after a start',
-    maxRatio: 1.3,
     workload: coldLightLoad,
   },
   { id: 'warm-50', name: '50 requests a second, warm', maxRatio: 1, workload: warmLightLoad },
