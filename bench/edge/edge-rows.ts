@@ -49,8 +49,7 @@ export const edgeRows: readonly EdgeRow[] = [
     id: 'handshake',
     name: 'full handshake',
     load: handshakeLoad,
-    // Node's OpenSSL lacks the optimised code for P-384, which Go has. With P-256, the limit was 1.
-    maxRatio: { Traefik: 1.6 },
+    maxRatio: { Traefik: 1.3 },
     goalOfHaproxy: 0.8,
     maxEpollRatio: 1.15,
     warmFactor: 4,

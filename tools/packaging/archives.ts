@@ -238,6 +238,8 @@ export async function buildDeb(
     'libstdc++6',
     'libgcc-s1',
     'libatomic1',
+    // Nettle. A system that has only a later version must still be able to install meshd.
+    'libhogweed6t64 | libhogweed6 | libhogweed7',
     ...Object.values(hostPrograms),
     'passwd',
     'init-system-helpers (>= 1.52)',

@@ -209,7 +209,13 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     .nullable(),
   exposedTokenFile: word('FILE').exactOptional(),
   processes: z
-    .array(z.object({ name: z.enum(processNames), replaced: z.array(text).max(16).nullable() }))
+    .array(
+      z.object({
+        name: z.enum(processNames),
+        replaced: z.array(text).max(16).nullable(),
+        lacksNettle: z.boolean().exactOptional(),
+      }),
+    )
     .max(32),
   accessLog: z
     .object({ path: text, isFailing: z.boolean(), lostLines: z.int(), reason: error })

@@ -36,7 +36,15 @@ export const processesCheck: DoctorCheck = {
     const draining = listOf(
       nodesWhere(examination, ({ processes }) => processes.some((it) => it.name === 'old ingress')),
     )
-    const note = draining && `; an old ingress still has connections on ${draining}`
-    return `the programs and libraries of meshd on ${countObserved(examination)}${note}`
+    const slow = listOf(
+      nodesWhere(examination, ({ processes }) => processes.some((it) => it.lacksNettle === true)),
+    )
+    const parts = [
+      `the programs and libraries of meshd on ${countObserved(examination)}`,
+      draining && `an old ingress still has connections on ${draining}`,
+      slow &&
+        `TLS handshakes take more CPU time on ${slow} until you install Nettle (libhogweed.so.6) and restart meshd`,
+    ]
+    return parts.filter(Boolean).join('; ')
   },
 }

@@ -187,6 +187,8 @@ export interface ProcessObservation {
   readonly name: (typeof processNames)[number]
   /** The files that it maps although they were replaced. Null if its mappings cannot be read. */
   readonly replaced: readonly string[] | null
+  /** Set for an ingress that signs with P-384 keys slowly, because it cannot load Nettle. */
+  readonly lacksNettle?: boolean
 }
 
 /** Whether a restart would replace the process, because it maps a replaced file. */

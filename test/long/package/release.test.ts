@@ -56,6 +56,18 @@ describe('npm run package -- --all', () => {
     }
   })
 
+  test("Nettle's signatures pass their tests with the arm64 package's Node", async () => {
+    const script = `. ${productRoot}/test/support/docker/debian-suite.sh
+      architecture=arm64 download bookworm "$PWD/nettle-debs" libhogweed6 libnettle8 libgmp10`
+    const output = await run(`
+      ${online} bash -c '${script}'
+      for package in meshd_*_arm64.deb nettle-debs/*.deb; do dpkg-deb --extract $package nettle; done
+      qemu-aarch64-static -L /usr/aarch64-linux-gnu -E LD_LIBRARY_PATH=nettle/usr/lib/aarch64-linux-gnu \
+        nettle/usr/lib/meshd/current/libexec/node --no-warnings --test-reporter=tap \
+        ${productRoot}/test/integration/tls/nettle.test.ts`)
+    assert.match(output, /^# pass 4\n# fail 0$/m)
+  })
+
   // `struct epoll_event` has another size there. The emulator lacks the TCP_INFO that `ackedBytes` reads.
   test("the loop's contract passes on epoll with the arm64 package's Node", async () => {
     const output = await run(`

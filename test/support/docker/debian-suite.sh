@@ -10,6 +10,7 @@ mirror() {
 not_in_suite=2
 
 # download SUITE DIRECTORY PACKAGE…: uses the system's mirror, with apt state of its own.
+# $architecture chooses another one than the system's.
 # Returns $not_in_suite if the suite's index lacks a package, and 1 after any other failure.
 download() {
   local mirror apt
@@ -20,6 +21,7 @@ download() {
   apt=(apt-get -qq -o "Dir::Etc::SourceList=$2/sources.list" -o Dir::Etc::SourceParts=-
     -o "Dir::State::Lists=$2/lists" -o Dir::State::status=/dev/null -o "Dir::Cache=$2"
     -o Acquire::Languages=none -o Acquire::Retries=3 -o "APT::Sandbox::User=$(id -un)")
+  [ -z "${architecture:-}" ] || apt+=(-o "APT::Architecture=$architecture" -o "APT::Architectures=$architecture")
 
   "${apt[@]}" update --error-on=any >&2 || return 1
   "${apt[@]}" download --print-uris "${@:3}" >/dev/null || return "$not_in_suite"

@@ -13,11 +13,11 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/meshd/debian-roots/$suite
 root=$cache/root
 installed=(systemd-sysv udev dbus docker.io iptables iproute2 procps curl tzdata)
 [ "$suite" = bookworm ] || installed+=(docker-cli)
-downloaded=(libatomic1 nftables conntrack ufw firewalld restic rclone rsync logrotate openssh-server sudo docker.io)
+downloaded=(libatomic1 libhogweed6 nftables conntrack ufw firewalld restic rclone rsync logrotate openssh-server sudo docker.io)
 if [ "$suite" = testing ]; then
   # Its minimal system lacks the first three, which every installed server has.
   installed+=(mount passwd openssh-client rust-coreutils sudo-rs)
-  downloaded=(libatomic1 nftables conntrack ufw restic rsync logrotate openssh-server sudo)
+  downloaded=(libatomic1 libhogweed6 nftables conntrack ufw restic rsync logrotate openssh-server sudo)
 fi
 
 mkdir -p "$cache"

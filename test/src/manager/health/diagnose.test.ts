@@ -121,6 +121,14 @@ const findingsOf = (faults: Faults): string[] =>
     ({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`,
   )
 
+test('an ingress without Nettle is a note, and no finding', () => {
+  const processes = [{ name: 'ingress', replaced: [], lacksNettle: true }] as const
+  const { Checks } = reportOf({ observations: { n2: { processes } } })
+  const { Status, Summary = '' } = Checks.find(({ Name }) => Name === 'processes') ?? {}
+  assert.equal(Status, 'ok')
+  assert.match(Summary, /handshakes take more CPU time on n2 until you install Nettle/)
+})
+
 test('reports a manager that does not vote', () => {
   assert.match(
     findingsOf({ size: 4, withoutVote: 'n3' }).join('\n'),
