@@ -2,34 +2,31 @@
 import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
-import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
-import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/service.ts'
 import {
   describePlan,
   planDeployment,
-  type DeployedData,
+  type ServiceStep,
   type DeployedState,
   type StackPlan,
 } from '../../compose/stack/plan.ts'
 import { describeDefaultRestart } from '../../compose/stack/default-restart.ts'
-import type { Stack, StackData } from '../../compose/stack/stack.ts'
+import type { Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import { lastDeployOf, withDeployNumber } from '#model/deploy-mark.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
 import { checkChange } from '../access/check.ts'
-import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { PinnedImage } from '../image/push.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
-import { waitOptions, withRouteCheck } from '../rollout/wait.ts'
+import { waitOptions, withRouteCheck, type WaitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
-import { inStopOrder, waitForDependents } from '../service/stop-order.ts'
 import type { Session } from '../session/session.ts'
 import { withExposedPorts } from './exposed-ports.ts'
 import { findPortRisks } from './port-risks.ts'
 import { resolveImages } from './resolve-images.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
+import { prepare, putData, readServices } from './stack-objects.ts'
 import { drawTicket, redeemTicket } from './ticket.ts'
 import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
@@ -37,6 +34,25 @@ import { withDeployNotes } from '#model/deploy-notes.ts'
 import { describeAnonymous, notesOf } from '../../compose/stack/deploy-notes.ts'
 import { createMissingFolders } from './project-mounts.ts'
 
+/** One run of the command: its flags, and the stack as its files define it. */
+interface DeployRequest {
+  readonly session: Session
+  readonly flags: FlagValues
+  readonly wait: WaitOptions
+  readonly prunes: boolean
+  readonly isDryRun: boolean
+  readonly loaded: Awaited<ReturnType<typeof loadStack>>
+}
+
+/** A plan, with the stack whose images are pinned, and the state of the cluster that it was made for. */
+interface PlannedDeploy {
+  readonly stack: Stack
+  readonly state: DeployedState
+  readonly plan: StackPlan
+  readonly registryAuths: ReadonlyMap<string, string | null>
+}
+
+/** `stack deploy`. */
 export async function deployStack(
   session: Session,
   name: string | undefined,
@@ -48,7 +64,8 @@ export async function deployStack(
   const prunes = flags.isOn('prune') === true
   const isDryRun = flags.isOn('dry-run') === true
 
-  const { builds, mounts, ...loaded } = await loadStack(session, name, flags)
+  const loaded = await loadStack(session, name, flags)
+  const request = { session, flags, wait, prunes, isDryRun, loaded }
   const ticket = isDryRun ? null : await drawTicket(session, loaded.name)
   if (name === undefined && !wait.isQuiet) {
     io.err(
@@ -56,17 +73,59 @@ export async function deployStack(
     )
   }
   await warnOfLocalMounts(session, loaded, flags)
-  if (isDryRun) {
-    for (const { image } of builds) {
-      io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
-    }
-  }
-  const built =
-    isDryRun || builds.length === 0
-      ? new Map<string, PinnedImage>()
-      : await (await import('./build.ts')).buildAndPush(session, builds, wait)
 
-  // Read the cluster, and pin the images.
+  // Show the plan, and stop at its risks.
+  const planned = await planDeploy(request, await buildImages(request))
+  const { stack, state, plan, registryAuths } = planned
+  const mountLines = [...loaded.mounts.lines, ...describeAnonymous(stack, state.services)]
+  const hasChanges = printPlan(request, plan, mountLines)
+  const risks = [...loaded.mounts.risks, ...(await findPortRisks(session, stack, plan, state))]
+  const style = { listsOn: 'out', risks } as const
+  if (!(await checkChange(session, proposalOf(plan, prunes), options, style))) return
+
+  // No older deploy can write from here on.
+  const { Token: fence, IsContended = false } = await redeemTicket(session, ticket, stack)
+  const steps = await prepareRollout(request, planned, { fence, isContended: IsContended })
+  const isDetached = flags.isOn('detach') === true
+  const { isSwarmCompatible } = stack
+  await rollOut(session, stack.name, steps, {
+    ...wait,
+    isDetached,
+    isSwarmCompatible,
+    registryAuths,
+    fence,
+  })
+
+  // The nodes have found the images' `VOLUME`s only now.
+  if (isDetached || wait.isQuiet || !hasChanges) return
+  const deployed = await client.services({ label: [`${namespaceLabel}=${stack.name}`] })
+  for (const line of describeAnonymous(stack, deployed)) {
+    if (!mountLines.includes(line)) io.out(`${line}\n`)
+  }
+}
+
+/** Builds and pushes the images of `--build`. A dry run only names them. */
+async function buildImages({
+  session,
+  loaded: { builds },
+  wait,
+  isDryRun,
+}: DeployRequest): Promise<ReadonlyMap<string, PinnedImage>> {
+  if (!isDryRun && builds.length > 0) {
+    return (await import('./build.ts')).buildAndPush(session, builds, wait)
+  }
+  for (const { image } of builds) {
+    session.io.out(`build and push ${image}; the plan lacks the updates that this may cause\n`)
+  }
+  return new Map()
+}
+
+/** Reads the cluster, pins the images, and makes a plan that the API accepts. */
+async function planDeploy(
+  { session, flags, wait, prunes, isDryRun, loaded }: DeployRequest,
+  built: ReadonlyMap<string, PinnedImage>,
+): Promise<PlannedDeploy> {
+  const { io, client } = session
   const [services, networks, data, { Role }] = await Promise.all([
     readServices(session, loaded),
     client.call('GET /networks'),
@@ -88,91 +147,67 @@ export async function deployStack(
   const stack = withWriters(await withTraefikSiteDefaults(session, routed), wait.acceptedRisks)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, { prunes, isConfined })
+  return { stack, state, plan, registryAuths }
+}
 
-  if (!prunes) {
-    for (const { Spec } of plan.orphans) {
-      const effect = hasRouteLabels({ Spec })
-        ? ', but it keeps its routes and still serves their requests'
-        : ''
-      io.err(`warning: the files no longer define ${Spec.Name}${effect}; --prune removes it\n`)
-    }
+/** Prints a plan with its notes, and returns whether it changes anything. */
+function printPlan(
+  { session: { io }, wait, prunes, isDryRun }: DeployRequest,
+  plan: StackPlan,
+  mountLines: readonly string[],
+): boolean {
+  for (const { Spec } of prunes ? [] : plan.orphans) {
+    const effect = hasRouteLabels({ Spec })
+      ? ', but it keeps its routes and still serves their requests'
+      : ''
+    io.err(`warning: the files no longer define ${Spec.Name}${effect}; --prune removes it\n`)
   }
 
   const lines = describePlan(plan, { prunes })
-  const mountLines = [...mounts.lines, ...describeAnonymous(stack, services)]
   const shown = lines.length > 0 ? [...mountLines, ...lines] : ['no changes']
   if (isDryRun || !wait.isQuiet) io.out(`${shown.join('\n')}\n`)
   const restartNote = describeDefaultRestart(plan.services)
   if (restartNote !== null) io[wait.isQuiet ? 'err' : 'out'](`${restartNote}\n`)
-  const risks = [...mounts.risks, ...(await findPortRisks(session, stack, plan, state))]
-  const style = { listsOn: 'out', risks } as const
-  if (!(await checkChange(session, proposalOf(plan, prunes), options, style))) return
+  return lines.length > 0
+}
 
-  // No older deploy can write from here on. What one has written until now is not in the plan.
-  const { Token: fence, IsContended } = await redeemTicket(session, ticket, stack)
-  const current = IsContended ? await readServices(session, loaded) : services
-  const known = IsContended ? await putData(session, loaded, { isDryRun: true }) : data
-  const members = current.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
-  const lastDeploy = lastDeployOf(members)
+/**
+ * Creates all that the services need, and returns the steps of their rollout.
+ *
+ * @param isContended - Another deploy may have written since the plan was made.
+ */
+async function prepareRollout(
+  { session, prunes, loaded }: DeployRequest,
+  { stack, state, plan }: PlannedDeploy,
+  { fence, isContended }: { readonly fence: string | undefined; readonly isContended: boolean },
+): Promise<ServiceStep[]> {
+  const services = isContended ? await readServices(session, loaded) : state.services
+  const known = isContended ? await putData(session, loaded, { isDryRun: true }) : state.data
+  const members = services.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
+  const number = lastDeployOf(members) + 1
 
-  createMissingFolders(mounts)
+  createMissingFolders(loaded.mounts)
   await prepare(session, plan, { prunes, fence })
   const changed = stack.data.filter(({ kind, name }) =>
     known.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
   )
-  const stored = [
+  const data = [
     ...known.filter(({ outcome }) => outcome === 'unchanged'),
     ...(await putData(session, { ...stack, data: changed }, { isDryRun: false, fence })),
   ]
 
   // The second plan has the ids of the versions that were just created.
-  const final = planDeployment(
-    stack,
-    { ...state, services: current, data: stored },
-    { prunes },
-    new Diagnostics(),
-  )
-  const steps = final.services.map((it) => ({
-    ...it,
-    spec: withDeployNumber(
-      withDeployNotes(it.spec, notesOf(stack, it, mounts.nodes)),
-      lastDeploy + 1,
-    ),
-  }))
-  const isDetached = flags.isOn('detach') === true
-  await rollOut(session, stack.name, steps, {
-    ...wait,
-    isDetached,
-    isSwarmCompatible: stack.isSwarmCompatible,
-    registryAuths,
-    fence,
+  const final = planDeployment(stack, { ...state, services, data }, { prunes }, new Diagnostics())
+  return final.services.map((it) => {
+    const noted = withDeployNotes(it.spec, notesOf(stack, it, loaded.mounts.nodes))
+    return { ...it, spec: withDeployNumber(noted, number) }
   })
-
-  // The nodes have found the images' `VOLUME`s only now.
-  if (isDetached || wait.isQuiet || lines.length === 0) return
-  const deployed = await client.services({ label: [`${namespaceLabel}=${stack.name}`] })
-  for (const line of describeAnonymous(stack, deployed)) {
-    if (!mountLines.includes(line)) io.out(`${line}\n`)
-  }
 }
 
 const withWriters = (stack: Stack, accepted: readonly string[] | undefined): Stack => ({
   ...stack,
   services: stack.services.map((it) => ({ ...it, spec: withAcceptedWriters(it.spec, accepted) })),
 })
-
-/** Reads the services that a plan needs. All services are a large response, which only the check of ports needs. */
-async function readServices({ client }: Session, stack: Stack): Promise<ApiService[]> {
-  const specs = stack.services.map(({ spec }) => spec)
-  if (specs.some(({ EndpointSpec }) => EndpointSpec?.Ports?.length)) return client.services()
-
-  // A service outside the stack may have the name of one of the stack's services.
-  const lists = await Promise.all([
-    client.services({ label: [`${namespaceLabel}=${stack.name}`] }),
-    client.services({ name: [`${stack.name}_`] }),
-  ])
-  return [...new Map(lists.flat().map((service) => [service.ID, service])).values()]
-}
 
 /** Reduces a plan to the parts that decide access. */
 const proposalOf = (
@@ -209,79 +244,4 @@ async function warnOfLocalMounts(
       )
     }
   }
-}
-
-/**
- * Removes the plan's orphaned services if `prunes` is set, and creates its networks. The services
- * go first, because their ports may now belong to other services.
- */
-async function prepare(
-  session: Session,
-  plan: StackPlan,
-  { prunes, fence }: { readonly prunes: boolean; readonly fence: string | undefined },
-): Promise<void> {
-  const { client, io } = session
-  const removed = prunes ? plan.orphans : []
-  for (const service of inStopOrder(removed)) {
-    await waitForDependents(session, service, removed)
-    await client.call('DELETE /services/{}', service.ID, { query: { fence } })
-  }
-  for (const { spec } of plan.networks) {
-    if (spec === null) continue
-    try {
-      const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
-      if (Warning) io.err(`warning: ${spec.Name}: ${Warning}\n`)
-    } catch (error) {
-      // An overlapping deploy may have created the network since the plan was made.
-      if (refusalOf(error)?.status !== 409) throw error
-      const existing = await client.call('GET /networks/{}', spec.Name).catch(nullIfNotFound)
-      if (existing?.Scope !== 'swarm' || existing.Internal !== Boolean(spec.Internal)) throw error
-    }
-  }
-}
-
-/** Stores the secrets and configs. Services outside the stack that use one are updated too. */
-async function putData(
-  { client, io }: Session,
-  stack: Stack,
-  { isDryRun, fence }: { readonly isDryRun: boolean; readonly fence?: string | undefined },
-): Promise<DeployedData[]> {
-  const skipServices = stack.services.map(({ spec }) => spec.Name)
-  const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
-    if (spec === null) {
-      const found = await client.call(`GET /${kind}s/{}`, name).catch(nullIfNotFound)
-      // A name can also be the prefix of another object's id.
-      if (found?.Spec.Name.toLowerCase() !== name.toLowerCase()) return []
-      return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]
-    }
-
-    const result = await client.call(`POST /mesh/${kind}s/put`, {
-      query: { fence },
-      body: { Spec: spec, DryRun: isDryRun, SkipServices: skipServices },
-    })
-    const former =
-      isDryRun && result.Outcome === 'rotated' ? await client.call(`GET /${kind}s/{}`, name) : null
-    const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
-
-    const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
-    if (isAnnounced) {
-      for (const service of result.Services) {
-        io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
-      }
-    }
-    if (!isDryRun) {
-      for (const warning of result.Warnings ?? []) io.err(`warning: ${warning}\n`)
-    }
-    if (result.Errors.length > 0) {
-      const what = `some services did not get the new version of the ${kind} ${name}`
-      throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
-    }
-    return [
-      { kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome, isForeign },
-    ]
-  }
-
-  const results: DeployedData[] = []
-  for (const entry of stack.data) results.push(...(await put(entry)))
-  return results
 }

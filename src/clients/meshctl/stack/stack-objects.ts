@@ -1,0 +1,97 @@
+// What a deploy reads and writes before its rollout: services, networks, secrets and configs.
+import type { ApiService } from '#model/responses/objects.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
+import type { DeployedData, StackPlan } from '../../compose/stack/plan.ts'
+import type { Stack, StackData } from '../../compose/stack/stack.ts'
+import { inStopOrder, waitForDependents } from '../service/stop-order.ts'
+import { CommandError, exitCodes } from '../session/command-error.ts'
+import type { Session } from '../session/session.ts'
+
+/** Reads the services that a plan needs. All services are a large response, which only the check of ports needs. */
+export async function readServices({ client }: Session, stack: Stack): Promise<ApiService[]> {
+  const specs = stack.services.map(({ spec }) => spec)
+  if (specs.some(({ EndpointSpec }) => EndpointSpec?.Ports?.length)) return client.services()
+
+  // A service outside the stack may have the name of one of the stack's services.
+  const lists = await Promise.all([
+    client.services({ label: [`${namespaceLabel}=${stack.name}`] }),
+    client.services({ name: [`${stack.name}_`] }),
+  ])
+  return [...new Map(lists.flat().map((service) => [service.ID, service])).values()]
+}
+
+/**
+ * Removes the plan's orphaned services if `prunes` is set, and creates its networks. The services
+ * go first, because their ports may now belong to other services.
+ */
+export async function prepare(
+  session: Session,
+  plan: StackPlan,
+  { prunes, fence }: { readonly prunes: boolean; readonly fence: string | undefined },
+): Promise<void> {
+  const { client, io } = session
+  const removed = prunes ? plan.orphans : []
+  for (const service of inStopOrder(removed)) {
+    await waitForDependents(session, service, removed)
+    await client.call('DELETE /services/{}', service.ID, { query: { fence } })
+  }
+  for (const { spec } of plan.networks) {
+    if (spec === null) continue
+    try {
+      const { Warning } = await client.createNetwork({ ...spec, Driver: 'overlay' })
+      if (Warning) io.err(`warning: ${spec.Name}: ${Warning}\n`)
+    } catch (error) {
+      // An overlapping deploy may have created the network since the plan was made.
+      if (refusalOf(error)?.status !== 409) throw error
+      const existing = await client.call('GET /networks/{}', spec.Name).catch(nullIfNotFound)
+      if (existing?.Scope !== 'swarm' || existing.Internal !== Boolean(spec.Internal)) throw error
+    }
+  }
+}
+
+/** Stores the secrets and configs. Services outside the stack that use one are updated too. */
+export async function putData(
+  { client, io }: Session,
+  stack: Stack,
+  { isDryRun, fence }: { readonly isDryRun: boolean; readonly fence?: string | undefined },
+): Promise<DeployedData[]> {
+  const skipServices = stack.services.map(({ spec }) => spec.Name)
+  const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
+    if (spec === null) {
+      const found = await client.call(`GET /${kind}s/{}`, name).catch(nullIfNotFound)
+      // A name can also be the prefix of another object's id.
+      if (found?.Spec.Name.toLowerCase() !== name.toLowerCase()) return []
+      return [{ kind, name, storedName: found.Spec.Name, id: found.ID, outcome: 'unchanged' }]
+    }
+
+    const result = await client.call(`POST /mesh/${kind}s/put`, {
+      query: { fence },
+      body: { Spec: spec, DryRun: isDryRun, SkipServices: skipServices },
+    })
+    const former =
+      isDryRun && result.Outcome === 'rotated' ? await client.call(`GET /${kind}s/{}`, name) : null
+    const isForeign = former !== null && former.Spec.Labels?.[namespaceLabel] !== stack.name
+
+    const isAnnounced = isDryRun && !isForeign && result.Outcome !== 'unchanged'
+    if (isAnnounced) {
+      for (const service of result.Services) {
+        io.err(`warning: ${service} also uses the ${kind} ${name}, and gets its new version\n`)
+      }
+    }
+    if (!isDryRun) {
+      for (const warning of result.Warnings ?? []) io.err(`warning: ${warning}\n`)
+    }
+    if (result.Errors.length > 0) {
+      const what = `some services did not get the new version of the ${kind} ${name}`
+      throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
+    }
+    return [
+      { kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome, isForeign },
+    ]
+  }
+
+  const results: DeployedData[] = []
+  for (const entry of stack.data) results.push(...(await put(entry)))
+  return results
+}
