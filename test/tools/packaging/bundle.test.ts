@@ -104,7 +104,7 @@ test('meshctl loads only the command that is called', () => {
 
 test('the queries of services and stacks load neither the flags of a spec nor the rollout', () => {
   const files = meshctlFilesWith('src/clients/meshctl/stack/queries.ts')
-  assert.ok(files.includes('src/clients/meshctl/service/queries.ts'))
+  assert.ok(files.includes('src/clients/meshctl/service/tasks.ts'))
   assert.deepEqual(
     files.filter((file) => /\/meshctl\/(?:flags|rollout|access)\//.test(file)),
     ['src/clients/meshctl/flags/common-flags.ts'],

@@ -7,6 +7,7 @@ import { referencesOf } from '#model/secrets/data-reference.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { capitalize, genericResourceLines, labelLines, titled } from './format.ts'
 import { jobLines } from './job-status.ts'
+import { waitingLines } from './task-listing.ts'
 import { trafficLines } from './traffic-status.ts'
 
 interface ServiceDiagnostics {
@@ -43,13 +44,6 @@ export function prettyService(service: ApiService, diagnostics: ServiceDiagnosti
     '',
   ]
   return `${lines.join('\n')}\n`
-}
-
-/** Formats why tasks are pending. It is empty if none are. */
-export function waitingLines({ Lines, Hint }: ApiExplanation): string[] {
-  if (Lines.length === 0) return []
-  const hint = Hint === '' ? [] : [` hint: ${Hint}`]
-  return ['Tasks are waiting for a node:', ...Lines.map((line) => ` * ${line}`), ...hint]
 }
 
 function modeLines({ Spec }: ApiService): string[] {

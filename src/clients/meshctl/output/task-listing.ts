@@ -1,3 +1,4 @@
+import type { ApiExplanation } from '#model/responses/extensions.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { capitalize, shortId, shortImage, truncate } from './format.ts'
@@ -42,6 +43,13 @@ export async function printTasks(
     return rowOf(task, { names, isOlder, canary, options, nowMs: session.io.nowMs() })
   })
   printListing(session.io, columns, rows, options)
+}
+
+/** Formats why tasks are pending. It is empty if none are. */
+export function waitingLines({ Lines, Hint }: ApiExplanation): string[] {
+  if (Lines.length === 0) return []
+  const hint = Hint === '' ? [] : [` hint: ${Hint}`]
+  return ['Tasks are waiting for a node:', ...Lines.map((line) => ` * ${line}`), ...hint]
 }
 
 /** Returns the names of all nodes by id. */

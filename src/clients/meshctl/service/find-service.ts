@@ -1,7 +1,6 @@
 // Finds the service that a command names.
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
@@ -29,6 +28,8 @@ export async function noSuchService(
   name: string,
   noun = 'service',
 ): Promise<CommandError> {
+  // That module brings the tables of all labels, which only this error needs.
+  const { namespaceLabel } = await import('#model/service.ts')
   const services = await client.services().catch(() => [])
   const names = services.map(({ Spec }) => Spec.Name)
   const isStack = services.some(({ Spec }) => Spec.Labels?.[namespaceLabel] === name)

@@ -149,3 +149,9 @@ export interface CliIo {
   /** After this call, Ctrl-C aborts the returned signal instead of killing the process. */
   watchInterrupt(): AbortSignal
 }
+
+/** Returns an action that imports its code when it runs. */
+export const onDemand =
+  <Rest extends unknown[]>(load: () => Promise<SessionAction<Rest>>): SessionAction<Rest> =>
+  async (session, ...rest) =>
+    (await load())(session, ...rest)

@@ -5,7 +5,7 @@ import { withLogFlags, withOptions } from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, removeOptions } from './flags.ts'
 import { addStackQueries } from './queries.ts'
 import { announceContext, type LocalSession } from '../session/connection.ts'
-import type { SessionAction, WithSession } from '../session/session.ts'
+import { onDemand, type SessionAction, type WithSession } from '../session/session.ts'
 
 /**
  * Declares `meshctl stack` and its subcommands. Their actions are imported on demand, because the
@@ -18,7 +18,7 @@ export function addStackCommands(
 ): void {
   const stack = program.command('stack').description('Deploy Compose files')
   const lazy = <Rest extends unknown[]>(load: () => Promise<SessionAction<Rest>>) =>
-    withSession(async (session, ...rest: Rest) => (await load())(session, ...rest))
+    withSession(onDemand(load))
   const withFiles = (usage: string, description: string, options: readonly Option[]): Command =>
     withOptions(stack.command(usage).description(description), [...fileOptions, ...options])
 

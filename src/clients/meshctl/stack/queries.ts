@@ -8,7 +8,7 @@ import { listFormatHelp, withListFlags, withPsFlags } from '../flags/common-flag
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import type { TaskListingOptions } from '../output/task-listing.ts'
 import { listServices } from '../service/list.ts'
-import { printTasksOf } from '../service/queries.ts'
+import { printTasksOf } from '../service/tasks.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session, WithSession } from '../session/session.ts'
 
