@@ -43,7 +43,7 @@ export const sendProgramProblems: ApiHandler<'GET /mesh/programs/self'> = async 
  */
 export async function checkPrograms(context: ApiContext, target: BackupTarget): Promise<string[]> {
   const query = { path: '/mesh/programs/self', schema: programProblemsSchema } as const
-  const outcomes = await context.fanOut.queryAll({ ...query, local: probePrograms })
+  const outcomes = await context.fanOut.queryAll({ ...query, local: () => probePrograms() })
   const reports = new Map<NodeId, ProgramProblems>()
   for (const [{ id }, outcome] of outcomes) if ('value' in outcome) reports.set(id, outcome.value)
 

@@ -41,6 +41,9 @@ import { servicesOf } from '#model/service.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { remedySchema } from '#wire/remedy-schema.ts'
+import { programNeedsOf } from '#manager/backup/planning/program-problems.ts'
+import { allProgramNeeds, type ProgramNeed } from '#model/backup/programs.ts'
+import { backupTargetsOf } from '#model/backup/target.ts'
 import { probePrograms } from '#node/copy/versions.ts'
 import { observeNode, observeRaft } from '#node/doctor/observe-node.ts'
 import { failingControllers } from '#platform/runtime/controller.ts'
@@ -259,12 +262,11 @@ function shared<T>(run: (context: ApiContext) => Promise<T>) {
 }
 
 const probe = shared(async (context) => {
-  const probes = [observeNode(observedPartsOf(context)), context.deps.probeTargets()] as const
-  const [observed, backupProblems, programProblems] = await Promise.all([
-    ...probes,
-    probePrograms(),
+  const [observed, backupProblems] = await Promise.all([
+    observeNode(observedPartsOf(context)),
+    context.deps.probeTargets(),
   ])
-  return { ...observed, backupProblems, programProblems }
+  return { ...observed, backupProblems }
 })
 
 /**
@@ -273,15 +275,30 @@ const probe = shared(async (context) => {
  */
 const probeLeadMs = 1000
 
+/** What the examining manager wants of a node. */
+interface ObservationRequest {
+  /** The Raft index that a manager first tries to reach. */
+  readonly appliedIndex: number
+  /** The programs to check. Starting them all takes a quarter of an observation's CPU time. */
+  readonly programs: readonly ProgramNeed[]
+}
+
 /**
  * Runs the doctor's probes on this node. Concurrent requests share the probes, but not the wait for
  * the Raft index, because an earlier request waits for a lower index.
  */
-async function observe(context: ApiContext, appliedIndex: number): Promise<TimedObservation> {
+async function observe(
+  context: ApiContext,
+  { appliedIndex, programs }: ObservationRequest,
+): Promise<TimedObservation> {
   const parts = observedPartsOf(context)
   const startedAtMs = parts.clock.nowMs()
   const sinceMs = parts.clock.monotonicMs() - probeLeadMs
-  const [probed, raft] = await Promise.all([probe(context), observeRaft(parts, appliedIndex)])
+  const [probed, raft, programProblems] = await Promise.all([
+    probe(context),
+    observeRaft(parts, appliedIndex),
+    probePrograms(programs),
+  ])
   const { cleanup, snapshots } = context.deps
   const [cleanupError, snapshotError] = [cleanup, snapshots].map((part) =>
     part.error?.slice(0, 1024),
@@ -289,6 +306,7 @@ async function observe(context: ApiContext, appliedIndex: number): Promise<Timed
   const observation = {
     ...probed,
     raft,
+    programProblems,
     standalone: context.engine?.relay?.observation,
     cleanupError,
     snapshotError,
@@ -324,11 +342,14 @@ export const sendReport: ApiHandler<'GET /mesh/doctor'> = async (context, reques
 }
 
 /**
- * `GET /mesh/doctor/self?index=N`: the results of the doctor's probes on this node. A manager first
- * tries to reach the Raft index N.
+ * `GET /mesh/doctor/self?index=N&programs=restic,rsync`: the results of the doctor's probes on this
+ * node. Without `programs`, it checks them all.
  */
 export const sendObservation: ApiHandler<'GET /mesh/doctor/self'> = (context, request) => {
-  return sendSlowJson(request, observe(context, Number(request.query.get('index')) || 0))
+  const appliedIndex = Number(request.query.get('index')) || 0
+  const asked = request.query.get('programs')?.split(',') ?? allProgramNeeds
+  const programs = allProgramNeeds.filter((need) => asked.includes(need))
+  return sendSlowJson(request, observe(context, { appliedIndex, programs }))
 }
 
 /**
@@ -349,7 +370,10 @@ async function examine(context: ApiContext): Promise<Examination> {
   // The queries run at the same time.
   const { isManager } = context
   const turns = orderTurns(context.localView(), context.deps.node.self, context.deps.random)
-  const asking = askInTurns(turns, context.deps.clock, (id) => askNode(context, id, appliedIndex))
+  const needsOf = programNeedsOf(catalog, backupTargetsOf(catalog))
+  const asking = askInTurns(turns, context.deps.clock, (id) =>
+    askNode(context, id, { appliedIndex, programs: needsOf(id) }),
+  )
   const images = isManager ? examineImages(context) : undefined
   const calls =
     isManager && listRestrictedServices(catalog).length > 0 ? collectCalls(context) : undefined
@@ -434,17 +458,21 @@ function hasQuorum(context: ApiContext): Promise<boolean> {
     )
 }
 
-/** Makes a node run its probes. A manager first tries to reach `appliedIndex`. */
-async function askNode(context: ApiContext, id: NodeId, appliedIndex: number): Promise<NodeResult> {
+/** Makes a node run its probes. */
+async function askNode(
+  context: ApiContext,
+  id: NodeId,
+  { appliedIndex, programs }: ObservationRequest,
+): Promise<NodeResult> {
   if (id === context.deps.node.self) {
-    const { observation } = await observe(context, 0)
+    const { observation } = await observe(context, { appliedIndex: 0, programs })
     return { kind: 'observed', observation, clock: { aheadMs: 0, uncertaintyMs: 0 } }
   }
   if (!context.isManager) return { kind: 'skipped' }
 
   const result = await context.fanOut.queryRemote(id, {
     ...slowQueryLimits,
-    path: `/mesh/doctor/self?index=${appliedIndex}`,
+    path: `/mesh/doctor/self?index=${appliedIndex}&programs=${programs.join()}`,
     schema: responseSchema,
   })
   if ('error' in result) return { kind: 'silent', ...result }

@@ -26,6 +26,8 @@ export const programNeeds = {
 /** A purpose for which meshd needs an external program in a minimum version. */
 export type ProgramNeed = keyof typeof programNeeds
 
+export const allProgramNeeds = Object.keys(programNeeds) as readonly ProgramNeed[]
+
 /** The programs that are missing or too old on a node, each with its problem. */
 export type ProgramProblems = { readonly [Need in ProgramNeed]?: string | undefined } & {
   readonly remedies?: { readonly [Need in ProgramNeed]?: Remedy | undefined } | undefined

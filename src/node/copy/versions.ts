@@ -1,5 +1,5 @@
 // Asks rsync, restic and rclone for their versions. Nothing is cached, because a package may be replaced at any time.
-import { explainVersion, programNeeds } from '#model/backup/programs.ts'
+import { allProgramNeeds, explainVersion, programNeeds } from '#model/backup/programs.ts'
 import type { ProgramNeed, ProgramProblems } from '#model/backup/programs.ts'
 import { namedRemedy } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
@@ -48,10 +48,10 @@ function judge(need: ProgramNeed, found: ProgramFinding): ProgramFinding {
 export const checkProgram = async (need: ProgramNeed): Promise<ProgramFinding> =>
   judge(need, await inspectProgram(programNeeds[need].program, runTimeoutMs))
 
-/** Checks every need on this node. */
-export async function probePrograms(): Promise<ProgramProblems> {
+/** Checks needs on this node, by default all. */
+export async function probePrograms(needs = allProgramNeeds): Promise<ProgramProblems> {
   const found = new Map<string, Promise<ProgramFinding>>()
-  const entries = (Object.keys(programNeeds) as ProgramNeed[]).map(async (need) => {
+  const entries = needs.map(async (need) => {
     const finding = judge(
       need,
       await found.getOrInsertComputed(programNeeds[need].program, (name) =>

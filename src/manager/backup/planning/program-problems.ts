@@ -7,14 +7,13 @@ import type { BackupTarget } from '#model/backup/target.ts'
 import { nodeById } from '#model/node.ts'
 import type { NodeError } from '#model/node-errors.ts'
 
-/** Returns the problems of the nodes that matter to the backups on these targets. */
-export function relevantProblems(
+/** Returns a function that lists what a node needs for the backups on these targets. */
+export function programNeedsOf(
   catalog: CatalogReader,
   targets: readonly BackupTarget[],
-  reports: ReadonlyMap<NodeId, ProgramProblems>,
-): (NodeError & { readonly node: NodeId })[] {
+): (node: NodeId) => ProgramNeed[] {
   const subjects = backupSubjectsOf(catalog, targets).filter(({ isCovered }) => isCovered)
-  return [...reports].flatMap(([node, problems]) => {
+  return (node) => {
     const needs = new Set<ProgramNeed>()
     const isManager = nodeById(catalog, node)?.role === 'manager'
     for (const { target, volume, settings } of subjects) {
@@ -23,8 +22,20 @@ export function relevantProblems(
       if (target.StoreNode === node) needs.add('rclone')
       if (isManager && target.StoreNode === undefined) needs.add(proxyNeedOf(target))
     }
+    return [...needs]
+  }
+}
+
+/** Returns the problems of the nodes that matter to the backups on these targets. */
+export function relevantProblems(
+  catalog: CatalogReader,
+  targets: readonly BackupTarget[],
+  reports: ReadonlyMap<NodeId, ProgramProblems>,
+): (NodeError & { readonly node: NodeId })[] {
+  const needsOf = programNeedsOf(catalog, targets)
+  return [...reports].flatMap(([node, problems]) => {
     const remedyByText = new Map(
-      [...needs].map((need) => [problems[need], problems.remedies?.[need]]),
+      needsOf(node).map((need) => [problems[need], problems.remedies?.[need]]),
     )
     return [...remedyByText].flatMap(([text, remedy]) => (text ? { node, text, remedy } : []))
   })

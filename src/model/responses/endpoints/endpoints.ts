@@ -322,7 +322,7 @@ export interface Endpoints extends DataEndpoints {
     response: readonly FilteredPort[]
   }
   'GET /mesh/doctor/self': {
-    query: { index?: number }
+    query: { index?: number; programs?: string }
     response: { startedAtMs: number; endedAtMs: number; observation: NodeObservation }
   }
   'GET /mesh/disruptions/self': { query: { 'period-ms': number }; response: readonly Disruption[] }
