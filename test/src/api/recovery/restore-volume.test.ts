@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { mountRepositoryName, volumeOfMount } from '#model/backup/planning/included-mounts.ts'
+import { repositoryId, repositoryKind } from '#model/backup/repository.ts'
+import { newObject } from '#model/catalog-object.ts'
 import type { VolumeRestorePlan } from '#model/responses/recovery.ts'
 import { createVolume } from '#model/volumes/volume.ts'
 import { snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
@@ -26,6 +29,26 @@ test('a restore states the age of the newest good backup, and changes nothing un
   assert.equal((await restore('--at', '2001-01-01')).code, 3)
   assert.equal((await restore('--at', 'soon')).code, 2)
   assert.match((await restore('--as', 'data')).err, /already exists/)
+})
+
+test('a kept folder is restored from a backup that mesh.backup.include took before it had a home', async () => {
+  await using cluster = await startCluster()
+  cluster.addTarget('offsite')
+  const Mount = { Node: cluster.node(1), Source: '/srv/files' }
+  const Name = mountRepositoryName(volumeOfMount(Mount))
+  const snapshot = snapshotOf('a', 5)
+  const Volume = { ID: volumeOfMount(Mount).id, Name: '/srv/files@n2' }
+  const body = { Target: 'offsite', Name, Volume, Mount, Backups: [toBackup(snapshot)], Outcomes: {} }
+  cluster.targets.set(`s3:host/offsite/${Name}`, [snapshot])
+  cluster.api.mesh.apply([
+    { kind: 'create', object: newObject(repositoryKind, repositoryId('offsite', Name), body) },
+    createVolume('f'.repeat(25), { Name: Mount.Source, Home: Mount.Node, Epoch: 1, Services: [] }),
+  ])
+
+  for (const reference of ['/srv/files', '/srv/files@n2']) {
+    const { out, err } = await cluster.meshctl('volume', 'restore', reference)
+    assert.match(out, /aaaaaaaa on offsite[^]*set aside/, err)
+  }
 })
 
 test('a snapshot that the catalog does not list is used only by its id, or after a recovery', async () => {
