@@ -14,6 +14,7 @@ import { selectsMount } from '#model/labels/label-row.ts'
 import type { SkippedMount } from '#model/responses/backups.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
+import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
@@ -64,12 +65,14 @@ export function excludedMountsOf(catalog: CatalogReader): SkippedMount[] {
     const label = backupSettingsOf(service.labels).isOff
       ? `${backupLabel}=none`
       : `${backupLabel}.exclude`
-    const excluded = dataMountsOf(catalog, service).flatMap(({ source, target, isExcluded }) => {
-      const parts = volumesNamed(catalog, source)
-        .filter(({ body }) => body.Services.includes(service.name))
-        .flatMap(({ body }) => body.ExcludedParts ?? [])
-        .map((part) => `${source}/${part}`)
-      return isExcluded ? [source || target, ...parts] : parts
+    const excluded = dataMountsOf(catalog, service).flatMap((mount) => {
+      const { source, target, isExcluded } = mount
+      const volume = volumesNamed(catalog, source).find(({ body }) =>
+        body.Services.includes(service.name),
+      )?.body
+      const parts = (volume?.ExcludedParts ?? []).map((part) => `${source}/${part}`)
+      const isWhole = isExcluded && !(volume && isInExcludedPart({ service, mount }, volume))
+      return isWhole ? [source || target, ...parts] : parts
     })
     return [...new Set(excluded)].map((Mount) => ({
       Service: service.name,

@@ -38,7 +38,14 @@ test('a kept folder is restored from a backup that mesh.backup.include took befo
   const Name = mountRepositoryName(volumeOfMount(Mount))
   const snapshot = snapshotOf('a', 5)
   const Volume = { ID: volumeOfMount(Mount).id, Name: '/srv/files@n2' }
-  const body = { Target: 'offsite', Name, Volume, Mount, Backups: [toBackup(snapshot)], Outcomes: {} }
+  const body = {
+    Target: 'offsite',
+    Name,
+    Volume,
+    Mount,
+    Backups: [toBackup(snapshot)],
+    Outcomes: {},
+  }
   cluster.targets.set(`s3:host/offsite/${Name}`, [snapshot])
   cluster.api.mesh.apply([
     { kind: 'create', object: newObject(repositoryKind, repositoryId('offsite', Name), body) },
