@@ -5,7 +5,13 @@ import { changedFixedFields } from '#model/cluster/free-fields.ts'
 import { beginRollback, findReturnObstacle, specAtRestorePoint } from '#model/data-rollback.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RestorePointReport } from '#model/responses/restore-points.ts'
-import { serviceById, serviceByName, servicesInStack, type ServiceView } from '#model/service.ts'
+import {
+  namespaceLabel,
+  serviceById,
+  serviceByName,
+  servicesInStack,
+  type ServiceView,
+} from '#model/service.ts'
 import { isNodeLost, repositoriesFor } from '#model/volumes/copies.ts'
 import {
   homesOf,
@@ -17,6 +23,7 @@ import { volumesNamed } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict, missing } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
+import { checkFence } from '../server/deploy-fence.ts'
 import { releaserRefusal, releaserScopeOf } from '../server/releaser-scope.ts'
 import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { withoutServiceAuth } from '../services/registry-auth.ts'
@@ -43,8 +50,10 @@ export const beginRestorePoint: ApiHandler<'POST /mesh/restore-points/{}'> = asy
   const wanted = await decodeBody(request, beginSchema, 'restore point')
   const isBegun = await retryOnContention(context, async (view) => {
     if (!isVisible(view.catalog, request)) return false
+    const Labels = { [namespaceLabel]: stack }
+    const fence = checkFence(view.catalog, request.query.get('fence'), { Labels })
     const changes = beginForDeploy({ view, nowMs: clock.nowMs(), random }, stack, wanted)
-    if (changes.length > 0) await context.write(changes)
+    if (changes.length > 0) await context.write([...changes, ...fence])
     return changes.length > 0 || restorePointOf(view.catalog, stack)?.Deploy === wanted.Deploy
   })
 

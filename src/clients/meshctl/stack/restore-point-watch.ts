@@ -68,7 +68,11 @@ export class RestorePointWatch {
   }
 
   /** Begins the restore point. It must precede the first write of a service. */
-  async begin(steps: readonly ServiceStep[], isSwarmCompatible: boolean): Promise<void> {
+  async begin(
+    steps: readonly ServiceStep[],
+    isSwarmCompatible: boolean,
+    fence?: string,
+  ): Promise<void> {
     const replaced = steps.filter(({ changes }) =>
       changes.some(({ field }) => !inPlaceFields.test(field)),
     )
@@ -83,7 +87,10 @@ export class RestorePointWatch {
       Undo: undone.map(({ spec }) => spec.Name),
       IsJoint: this.#isJoint,
     }
-    const begun = this.#session.client.call('POST /mesh/restore-points/{}', this.#stack, { body })
+    const begun = this.#session.client.call('POST /mesh/restore-points/{}', this.#stack, {
+      query: { fence },
+      body,
+    })
     this.#show(await begun.catch(nullWithoutRestorePoint))
   }
 

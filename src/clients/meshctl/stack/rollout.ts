@@ -122,6 +122,7 @@ class Rollout {
     await restorePoint.begin(
       entries.map(({ step }) => step),
       this.#options.isSwarmCompatible,
+      this.#options.fence,
     )
 
     const hasEnded = await pollUntil(io, async () => {

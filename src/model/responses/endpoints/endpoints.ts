@@ -250,7 +250,11 @@ export interface Endpoints extends DataEndpoints {
   /** The parameter is the name of a stack, or the id of a service. */
   'GET /mesh/restore-points/{}': { response: RestorePointReport }
   /** Begins the restore point of a stack's deploy. The response is null if the deploy needs none. */
-  'POST /mesh/restore-points/{}': { body: RestorePointRequest; response: RestorePointReport | null }
+  'POST /mesh/restore-points/{}': {
+    query: Fenced
+    body: RestorePointRequest
+    response: RestorePointReport | null
+  }
   'POST /mesh/restore-points/{}/rollback': { body: { ID: string }; response: WriteResult }
 
   /** Lists the cluster's volumes. `filters` is `ListFilters` as JSON. */

@@ -51,6 +51,11 @@ test('every write of an overtaken deploy is refused, and a write without a token
         query,
       }),
     () => client.call('DELETE /services/{}', ID, { query }),
+    () =>
+      client.call('POST /mesh/restore-points/{}', 's', {
+        body: { Deploy: 1, ChangesImage: true, Replaced: ['s_a'], Undo: [] },
+        query,
+      }),
   ]) {
     await assert.rejects(write, isOvertaken)
   }
