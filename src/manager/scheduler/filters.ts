@@ -5,6 +5,7 @@ import type { Allocator } from '../allocator/allocator.ts'
 import { findLocalOverlap } from '../allocator/subnets.ts'
 import { diskFaultLabel } from '#model/cluster/disk-fault.ts'
 import { whyCannotEnforce, type RestrictedServices } from '#model/calls/enforcement.ts'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import type { NodeView } from '#model/node.ts'
 import type { NodeRecord, Presence } from '#model/observed.ts'
 import { awaitStartHint } from '#model/remedies.ts'
@@ -213,7 +214,7 @@ function checkConstraints({ node }: Candidate, { spec }: TaskRequirements): Chec
   const wanted = parseConstraint(failed)
   const label = wanted?.isNegated === false && wanted.key.match(/^node\.labels\.(.+)/)?.[1]
   const hint = label
-    ? `meshctl node update --label-add ${label}=${wanted.value} NODE makes a node fit`
+    ? `meshctl node update --label-add ${quoteShellWord(`${label}=${wanted.value}`)} NODE makes a node fit`
     : 'meshctl node inspect --pretty NODE shows the values that a constraint can match'
   return { reason: `constraint ${failed} not satisfied`, hint }
 }

@@ -29,6 +29,15 @@ const pendingErr = (cluster: FakeCluster): string | undefined => {
   return cluster.tasks.find((task) => task.state === 'pending')?.body.Status.Err
 }
 
+test('the hint for a missing label is one word for a shell', () => {
+  const cluster = twoZones()
+  const Constraints = ['node.labels.zone==eu (west)|*']
+  const id = cluster.addService('web', spec({ Placement: { Constraints } }))
+  cluster.pass()
+  const hint = cluster.lastPass?.explanations.get(id)?.hint ?? ''
+  assert.ok(hint.includes("--label-add 'zone=eu (west)|*' NODE"), hint)
+})
+
 test('explains a pending task by reason with a hint, and assigns it once a node fits', () => {
   const cluster = twoZones()
   const id = cluster.addService(
