@@ -10,6 +10,7 @@ import type {
   UpdateStatus,
 } from './docker.ts'
 import { imageKey } from './formats/image-reference.ts'
+import { isSameHostPort } from './labels/container-options.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
 import { stoppedLabel } from './labels/service-labels.ts'
 import { addressClaims } from './network.ts'
@@ -236,13 +237,24 @@ export function withReplicas(spec: ServiceSpec, count: number): ServiceSpec | nu
   return { ...spec, Mode: { ...Mode, ReplicatedJob } }
 }
 
-function portView(port: PortConfig): PortView {
+/** Fills in the defaults of a port. */
+export function portView(port: PortConfig): PortView {
   return {
     protocol: port.Protocol || 'tcp',
     targetPort: port.TargetPort,
     publishedPort: port.PublishedPort ?? 0,
     publishMode: port.PublishMode || 'ingress',
   }
+}
+
+/** Returns the addresses of a node on which a port is open. Empty means every address. */
+export function listenAddressesOf(
+  { container, ingress }: MeshLabels,
+  port: PortView,
+): readonly string[] {
+  if (port.publishMode !== 'host') return ingress.get(port.publishedPort)?.listen ?? []
+  const { bindings = [] } = container
+  return bindings.filter((it) => isSameHostPort(it, port)).map(({ address }) => address)
 }
 
 /** The ports on which every node's ingress listens for this service. SCTP is not proxied. */

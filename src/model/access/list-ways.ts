@@ -6,10 +6,9 @@ import type { CompiledEdge } from '../edge/compile.ts'
 import { maxAccessItems, type ContainerAccess } from '../edge/container-record.ts'
 import type { RouteCoverage } from './route-coverage.ts'
 import { jsonEqual } from '../json-equal.ts'
-import { containerOptionsOf, isSameHostPort } from '../labels/container-options.ts'
 import { ignoreBypassLabel, readLabel } from '../labels/service-labels.ts'
 import { besideSwarmSuffix } from '../network.ts'
-import { namespaceLabel, type PortView, type ServiceView } from '../service.ts'
+import { listenAddressesOf, namespaceLabel, type PortView, type ServiceView } from '../service.ts'
 import type { AccessNetwork, AccessState } from './access-state.ts'
 import { callerLookupOf } from './neighbours.ts'
 import { RouteWays } from './route-ways.ts'
@@ -59,13 +58,9 @@ const serviceWorkloadOf = memoize((service: ServiceView): Workload => {
     openWays,
   } as const
 
-  const { bindings = [] } = containerOptionsOf(labels)
   const fixed = new Set(service.body.Spec.EndpointSpec?.Ports?.map((it) => it.PublishedPort))
   const ports = service.ports.flatMap((port) => {
-    const addresses =
-      port.publishMode === 'host'
-        ? bindings.filter((it) => isSameHostPort(it, port)).map(({ address }) => address)
-        : (mesh.ingress.get(port.publishedPort)?.listen ?? [])
+    const addresses = listenAddressesOf(mesh, port)
     const ways = (addresses.length > 0 ? addresses : ['']).map((host) =>
       portWay(destination, port, host),
     )

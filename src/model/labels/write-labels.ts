@@ -1,12 +1,7 @@
 // Writes the settings of a Compose service that a ServiceSpec has no field for as `mesh.` labels.
 import type { Privileges } from '../container-spec.ts'
 import type { PortConfig } from '../docker.ts'
-import {
-  containerOptionsOf,
-  isSameHostPort,
-  containerLabelPrefix,
-  type DeviceRequest,
-} from './container-options.ts'
+import { containerLabelPrefix, type DeviceRequest } from './container-options.ts'
 
 type Labels = Record<string, string>
 
@@ -128,17 +123,6 @@ export function addressLabels(ports: readonly AddressedPort[]): AddressLabelsRes
 
   if (bindings.length > 0) labels[`${containerLabelPrefix}publish`] = bindings.join(',')
   return { kind: 'labels', labels }
-}
-
-/** Reads the addresses that `addressLabels` has written for a port. Empty means every address. */
-export function hostAddressesOf(labels: Readonly<Labels>, port: PortConfig): string[] {
-  const { PublishedPort: publishedPort = 0, TargetPort: targetPort, Protocol } = port
-  if (port.PublishMode !== 'host') {
-    return labels[`mesh.ingress.${publishedPort}.listen`]?.split(',') ?? []
-  }
-  const wanted = { publishedPort, targetPort, protocol: Protocol || 'tcp' }
-  const { bindings = [] } = containerOptionsOf(labels)
-  return bindings.filter((it) => isSameHostPort(it, wanted)).map(({ address }) => address)
 }
 
 const isEveryAddress = (addresses: readonly string[]): boolean =>

@@ -1,7 +1,8 @@
 // The ports that a deploy opens to other machines, and those of them that Compose would keep closed.
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { PortConfig, ServiceSpec } from '#model/docker.ts'
-import { hostAddressesOf } from '#model/labels/write-labels.ts'
+import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
+import { listenAddressesOf, portView } from '#model/service.ts'
 import { withNetworkNames, type DeployedState, type StackPlan } from './plan.ts'
 
 /** A published port of a service. */
@@ -10,6 +11,8 @@ export interface OpenedPort {
   readonly port: PortConfig
   /** Such as `5432/tcp`. A port whose number the cluster chooses has that of its target. */
   readonly name: string
+  /** Empty means every address. */
+  readonly addresses: readonly string[]
 }
 
 /** Lists the ports that the plan opens. */
@@ -36,8 +39,7 @@ export function internalPortsOf(plan: StackPlan, state: DeployedState): OpenedPo
 export const ipv4WildcardPortsOf = (plan: StackPlan, state: DeployedState): OpenedPort[] =>
   addedBy(plan, state, (spec) =>
     outsidePortsOf(spec).filter(
-      ({ port }) =>
-        port.PublishMode !== 'host' && hostAddressesOf(spec.Labels ?? {}, port).includes('0.0.0.0'),
+      ({ port, addresses }) => port.PublishMode !== 'host' && addresses.includes('0.0.0.0'),
     ),
   )
 
@@ -58,10 +60,11 @@ function addedBy(
 
 /** Lists the ports of a spec that are not only on loopback addresses. */
 function outsidePortsOf({ Name, Labels = {}, EndpointSpec }: ServiceSpec): OpenedPort[] {
+  const mesh = parseMeshLabels(Labels)
   return (EndpointSpec?.Ports ?? []).flatMap((port) => {
-    const addresses = hostAddressesOf(Labels, port)
+    const addresses = listenAddressesOf(mesh, portView(port))
     if (addresses.length > 0 && addresses.every(isLoopbackIp)) return []
     const name = `${port.PublishedPort || port.TargetPort}/${port.Protocol || 'tcp'}`
-    return { service: Name, port, name }
+    return { service: Name, port, name, addresses }
   })
 }
