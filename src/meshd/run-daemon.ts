@@ -25,6 +25,8 @@ import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
 import { ContainerReporter } from '#node/containers/standalone/container-reporter.ts'
+import { followNameServers } from '#node/containers/name-server-follower.ts'
+import { watchNameServers } from '#platform/runtime/name-servers.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
 import { nodeHostsOf } from '#node/ingress-control/access-log-file.ts'
@@ -392,6 +394,9 @@ async function startTasks(context: AfterDataPlane) {
   if (runtime === 'docker') {
     const deps = { clock, log: log.child('containers'), node, view: () => store.view, dockerd }
     containersReported = scope.use(new StandaloneContainers(docker, deps)).reported
+    const owner = { cluster: node.clusterId, node: node.self }
+    const hostServers = watchNameServers('/etc/resolv.conf', clock)
+    scope.use(followNameServers(docker, { ...deps, owner, hostServers }))
     const sharesPids = () => sharesPidsWithEngine(config.dockerSocket, dockerd)
     const isOwnPid = async (pid: number, id: string) =>
       (await findContainerProcess(pid, id, sharesPids)) !== null || (await sharesPids())

@@ -7,6 +7,7 @@
 
 import { watch, type FSWatcher } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
+import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
 import type { Log } from '#mesh/base/log.ts'
@@ -25,7 +26,7 @@ export interface ResolverSettings {
   readonly hasOtherNetworks?: boolean
 }
 
-const addedLines = /^# Added by meshd.*\nnameserver .*\n/m
+const addedLines = /^# Added by meshd.*\n(?:nameserver (?!127\.0\.0\.11\n).*\n)+/m
 const engineLine = `nameserver ${engineResolver}\n`
 const maxFileBytes = 16_384
 
@@ -59,6 +60,20 @@ export function withGateway(text: string, settings: ResolverSettings): string {
   return original.replace(engineLine, `${comment}\nnameserver ${gateway}\n${engineLine}`)
 }
 
+/**
+ * Returns the text of a container's `resolv.conf` with the host's servers before the engine's resolver. A
+ * container cannot reach a first server on loopback, and the others may lack that server's names.
+ */
+export function withHostServers(text: string, servers: readonly string[]): string {
+  const original = text.replace(addedLines, '')
+  const reachable = servers.filter((server) => isIPv4(server) && !isLoopbackIp(server))
+  if (reachable.length === 0 || isLoopbackIp(servers[0] ?? '')) return original
+  // A resolver reads three servers.
+  const lines = reachable.slice(0, 2).map((server) => `nameserver ${server}\n`)
+  const comment = "# Added by meshd, because the host's name servers have changed."
+  return original.replace(engineLine, `${comment}\n${lines.join('')}${engineLine}`)
+}
+
 /** The `resolv.conf` that the engine generates for one container. */
 export class ResolverFile {
   readonly #directory: string
@@ -87,13 +102,15 @@ export class ResolverFile {
     return upstreams?.includes(true) ?? true
   }
 
-  /**
-   * Adds the gateway to the file or removes it, as `settings` require. It writes in place, because
-   * the container has the inode mounted. It never rejects.
-   */
-  async apply(settings: ResolverSettings): Promise<void> {
+  /** Adds the gateway to the file or removes it, as `settings` require. It never rejects. */
+  apply(settings: ResolverSettings): Promise<void> {
+    return this.edit((text) => withGateway(text, settings))
+  }
+
+  /** Changes the file in place, because the container has the inode mounted. It never rejects. */
+  async edit(change: (text: string) => string): Promise<void> {
     await this.#use(async (file, text) => {
-      const changed = withGateway(text, settings)
+      const changed = change(text)
       if (changed === text) return
       await file.write(changed, 0, 'latin1')
       await file.truncate(changed.length)

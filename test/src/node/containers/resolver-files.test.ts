@@ -4,7 +4,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
-import { ResolverFile, withGateway } from '#node/containers/standalone/resolver-files.ts'
+import {
+  ResolverFile,
+  withGateway,
+  withHostServers,
+} from '#node/containers/standalone/resolver-files.ts'
 import { eventually } from '#test/support/eventually.ts'
 
 const gateway = '10.0.16.1'
@@ -17,6 +21,13 @@ const settings = {
 const plain = 'search example\nnameserver 127.0.0.11\noptions ndots:0\n'
 const listing = (servers: string): string => `${plain}\n# ExtServers: [${servers}]\n`
 const serversOf = (text: string): string[] => text.match(/(?<=^nameserver ).*/gm) ?? []
+
+test("the host's new servers come before the engine's resolver, and replace those of an earlier change", () => {
+  const changed = withHostServers(plain, ['2001:db8::1', '192.0.2.2', '192.0.2.3', '192.0.2.4'])
+  assert.deepEqual(serversOf(changed), ['192.0.2.2', '192.0.2.3', '127.0.0.11'])
+  assert.deepEqual(serversOf(withHostServers(changed, ['192.0.2.5'])), ['192.0.2.5', '127.0.0.11'])
+  assert.equal(withHostServers(changed, ['127.0.0.53', '192.0.2.5']), plain)
+})
 
 for (const [name, text, changes, needsGateway] of [
   ['a server that the engine queries from the host', listing('host(192.0.2.1)'), {}, true],
