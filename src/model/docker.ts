@@ -279,6 +279,8 @@ export interface Task {
    * present. The leader removes the field at `Until`, or once the service has another `SpecVersion`.
    */
   readonly Linger?: { readonly Until: string; readonly SpecVersion: number }
+  /** Extension: since when the task has been due to stop, and has waited for the tasks that depend on it. */
+  readonly StopDueAt?: string
   /** Extension: the `CanaryState.Version` of the canary that created the task. */
   readonly Canary?: number
   /** Extension: the `TaskMove.Index` of the move that created the task. */

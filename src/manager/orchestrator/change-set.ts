@@ -277,7 +277,10 @@ export class ChangeSet {
   }
 
   /** Removes a mark from a task. `task` must be its latest view. */
-  unmarkTask(task: TaskView, mark: 'IsLost' | 'IsWithheld' | 'OldVersion' | 'Linger'): void {
+  unmarkTask(
+    task: TaskView,
+    mark: 'IsLost' | 'IsWithheld' | 'OldVersion' | 'Linger' | 'StopDueAt',
+  ): void {
     const { [mark]: _removed, ...body } = task.body
     this.#editTask(buildTaskView(task, body))
   }

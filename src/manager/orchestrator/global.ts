@@ -9,6 +9,7 @@ import { checkStaticFilters, type Scheduler } from '../scheduler/scheduler.ts'
 import type { ChangeSet } from './change-set.ts'
 import { buildSlot, reconcileSlot, type CreateTask, type Slot } from './slot.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
+import { awaitsDependents } from './stop-order.ts'
 import { createTask, stopTask } from './task-lifecycle.ts'
 import { skipUnavailableSlots } from './unavailable-slots.ts'
 import { selectSlotsToReplace, type SlotInProgress } from './update-parallelism.ts'
@@ -75,7 +76,8 @@ function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Schedule
   return changeSet.nodes().flatMap((node) => {
     const tasks = tasksByNode.get(node.id) ?? []
     if (mustBeEmpty(node, service)) {
-      for (const task of tasks) if (task.isRunnable) stopTask(changeSet, task, causeOf(node))
+      const due = tasks.filter((task) => task.isRunnable && !awaitsDependents(changeSet, task))
+      for (const task of due) stopTask(changeSet, task, causeOf(node))
       return []
     }
     const slot = slotOnNode(changeSet, service, scheduler, node, tasks.map(seenFromSlot))

@@ -30,6 +30,7 @@ import { DirtyTracker } from './queue/dirty-tracker.ts'
 import { reconcileReplicated } from './replicated.ts'
 import { startDelayedTasks } from './restart.ts'
 import { syncProbeRequests } from './probe-requests.ts'
+import { awaitsDependents, markDelayedStops } from './stop-order.ts'
 import { syncIngressPorts } from './task-dirty.ts'
 import { removeTask, stopTask } from './task-lifecycle.ts'
 import { reapTasks } from './task-reaper.ts'
@@ -178,7 +179,9 @@ export class Reconciler {
     this.#widenScope(changeSet, tracker.servicesAffectedByVolumes(changeSet))
 
     // Stop the tasks that cannot stay.
-    for (const task of reviewTasks(changeSet)) stopTask(changeSet, task, 'volume-moved')
+    for (const task of reviewTasks(changeSet)) {
+      if (!awaitsDependents(changeSet, task)) stopTask(changeSet, task, 'volume-moved')
+    }
     retireTasks(changeSet)
     settleLostTasks(changeSet, scheduler, lost.isLost)
     moveUnstartedTasks(changeSet, scheduler)
@@ -201,6 +204,7 @@ export class Reconciler {
     startDelayedTasks(changeSet, lost.isLost)
     guardUndoWindows(changeSet)
     markOldVersions(changeSet)
+    markDelayedStops(changeSet)
     releaseHeldRoutes(changeSet)
 
     // Release what is no longer used.

@@ -6,6 +6,7 @@ import { staysForVolume } from '../homes/bind-tasks.ts'
 import type { ChangeSet } from './change-set.ts'
 import { requestsBeforeStop } from './probe-requests.ts'
 import { decideRestart, type RestartDecision } from './restart.ts'
+import { awaitsDependents } from './stop-order.ts'
 import { needsNewTask } from './task-dirty.ts'
 import { stopTask, type NewTaskOptions } from './task-lifecycle.ts'
 import {
@@ -50,9 +51,11 @@ export function buildSlot(
   return { number, tasks, dirty, draining, successor, surplus }
 }
 
-/** Whether a task's node is drained, and the task does not stay for the sake of a volume. */
+/** Whether a task's node is drained, and the task does not stay for the sake of a volume or of its dependents. */
 const mustLeaveNode = (changeSet: ChangeSet, task: TaskView): boolean =>
-  changeSet.nodeOf(task)?.availability === 'drain' && !staysForVolume(changeSet, task)
+  changeSet.nodeOf(task)?.availability === 'drain' &&
+  !staysForVolume(changeSet, task) &&
+  !awaitsDependents(changeSet, task)
 
 /** Creates a task for a slot. Returns null if none can be created now. */
 export type CreateTask = (options: Omit<NewTaskOptions, 'slot'>) => TaskView | null

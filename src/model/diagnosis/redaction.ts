@@ -24,7 +24,7 @@ const allowedFields = setOf(`
   EndpointSpec Endpoint Ports Protocol PublishMode VirtualIPs NetworkID SpecVersion UpdateStatus
   StartedAt CompletedAt JobStatus JobIteration LastExecution NextExecution ServiceID ServiceName
   NodeID Timestamp ContainerStatus ContainerID PortStatus DesiredState Addresses HostPorts StopCause
-  AssignedAt ResumedAt ClockCorrectedAt SecondaryHost KeyType Linger Until
+  AssignedAt ResumedAt ClockCorrectedAt SecondaryHost KeyType Linger Until StopDueAt
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust ProxyProtocolTrust PingEntryPoint Failure KeptVolumes Home Services Device Setup

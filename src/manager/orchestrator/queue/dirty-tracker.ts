@@ -152,6 +152,8 @@ export class DirtyTracker {
   }
 
   #onObject(catalog: CatalogReader, { kind, id }: ObjectRef, events: Events): void {
+    // A dependent's task, volume, node or restore point can end a wait. Few services wait, and not for long.
+    events.add('dependents')
     if (kind === 'task') {
       const task = getBody(catalog, 'task', id)
       const serviceId = task?.ServiceID ?? this.#serviceOfTask.get(id)

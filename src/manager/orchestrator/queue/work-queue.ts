@@ -2,7 +2,7 @@
 import type { Capacity } from '../../scheduler/cluster-load.ts'
 
 /** Something outside a service whose change can give that service work. */
-export type Dependency = Capacity | 'nodes' | 'volumes' | 'edge'
+export type Dependency = Capacity | 'nodes' | 'volumes' | 'edge' | 'dependents'
 
 export const dependencies: readonly Dependency[] = [
   'nodes',
@@ -10,6 +10,7 @@ export const dependencies: readonly Dependency[] = [
   'addresses',
   'volumes',
   'edge',
+  'dependents',
 ]
 
 /** The ids of the services that need a pass, with the timers and dependencies of the others. */
@@ -25,6 +26,7 @@ export class WorkQueue {
     addresses: new Set(),
     volumes: new Set(),
     edge: new Set(),
+    dependents: new Set(),
   }
   readonly #timers = new Map<string, number>()
   #nextTimerMs = Infinity

@@ -1,5 +1,7 @@
 // Takes a stack back to its restore point: its tasks stop, its specs and data return, and its tasks start.
 import { findReturnObstacle, returnToRestorePoint } from '#model/data-rollback.ts'
+import { dependsOn } from '#model/dependencies.ts'
+import type { ServiceView } from '#model/service.ts'
 import { tasksOfNode } from '#model/task.ts'
 import {
   homesOf,
@@ -9,6 +11,7 @@ import {
   type RestorePointObstacle,
 } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { awaitsDependents } from '../stop-order.ts'
 import { stopTask } from '../task-lifecycle.ts'
 import { isBackend, isReplacedByRollback } from './gates.ts'
 import { isInPlace, type OwnerPass } from './owner-pass.ts'
@@ -78,12 +81,16 @@ function stopTasks(
   { isBackendStopped }: { readonly isBackendStopped: boolean },
 ): boolean {
   const { changeSet, point, services } = pass
-  const tasks = services
-    .filter((service) => isReplacedByRollback(changeSet, point, service))
-    .filter((service) => isBackendStopped || !isBackend(changeSet, point, service))
+  const replaced = services.filter((service) => isReplacedByRollback(changeSet, point, service))
+  const first = replaced.filter((service) => !isBackend(changeSet, point, service))
+  const stopsFirst = (service: ServiceView): boolean =>
+    first.some((it) => it === service || dependsOn(service.body.Spec, it.body.Spec))
+  const tasks = replaced
+    .filter((service) => isBackendStopped || stopsFirst(service))
     .flatMap(({ id }) => changeSet.tasksOf(id))
   for (const task of tasks) {
-    if (task.isRunnable && !task.hasEnded) stopTask(changeSet, task, 'volume-moved')
+    const isDue = task.isRunnable && !task.hasEnded && !awaitsDependents(changeSet, task)
+    if (isDue) stopTask(changeSet, task, 'volume-moved')
   }
   return tasks.every(({ node, hasEnded }) => node === null || hasEnded || pass.isDown(node))
 }

@@ -4,6 +4,7 @@ import { beginForDeploy, beginForService, store } from '#api/services/begin-rest
 import type { NodeId } from '#mesh/base/ids.ts'
 import { beginRollback } from '#model/data-rollback.ts'
 import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
+import { dependsOnLabel } from '#model/dependencies.ts'
 import { withDeployNumber } from '#model/deploy-mark.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
@@ -442,4 +443,25 @@ test("a new image of one service begins a restore point of that service's data, 
     restorePointOf(shop.catalog, db.id)?.Volumes.map(({ Name }) => Name),
     ['rows'],
   )
+})
+
+test('a rollback stops a worker before the site that it depends on, and the database last', () => {
+  const shop = new Shop()
+  const needs = (names: string) => ({ ...Labels, [dependsOnLabel]: names })
+  shop.deploy('worker', { mounts: [volumeMount('queue')], Labels: needs('api,db,web') })
+  shop.deploy('api', { mounts: [volumeMount('cache')], Labels: needs('db') })
+  shop.wait(10_000)
+  shop.wait(10_000)
+  shop.startRelease({ web: 'v2' })
+  shop.wait(10_000)
+
+  shop.apply(store(shop.catalog, 'shop', beginRollback(shop.point, shop.nowMs)))
+  const stopped: string[] = []
+  for (let round = 0; round < 4; round++) {
+    while (shop.pass().changes.length > 0);
+    const stopping = shop.tasks.filter((it) => !it.isRunnable && !it.hasEnded)
+    stopped.push(stopping.map(({ serviceName }) => serviceName).join())
+    shop.runAgents()
+  }
+  assert.deepEqual(stopped, ['worker', 'web', 'api', 'db'])
 })
