@@ -56,6 +56,7 @@ services:
 `
 
 const restartPolicies = `
+  cache: { <<: *program, command: sh /opt/run.sh cache, expose: [6379] }
   never: { <<: *program, command: sh /opt/run.sh never, restart: 'no' }
   twice: { <<: *program, command: sh /opt/run.sh twice, restart: 'on-failure:2' }
 `
@@ -103,14 +104,16 @@ export class JournalProject {
     await this.run('changed deploy', 'deploy', ['app start', ...awaited])
   }
 
-  /** Lets services crash, each as often as given. */
+  /** Lets services crash, each as often as given, and waits for those crashes and the lines `awaited`. */
   crash(counts: Readonly<Record<string, number>>, awaited: readonly string[]): Promise<void> {
     const files = Object.entries(counts).map(([name, n]) => [`log/crash-${name}`, '\n'.repeat(n)])
-    return this.step(
-      'crash',
-      async () => writeFiles(this.#runner, Object.fromEntries(files)),
-      awaited,
+    const crashes = Object.entries(counts).flatMap(([name, n]) =>
+      Array<string>(n).fill(`${name} crash`),
     )
+    return this.step('crash', async () => writeFiles(this.#runner, Object.fromEntries(files)), [
+      ...crashes,
+      ...awaited,
+    ])
   }
 
   /**

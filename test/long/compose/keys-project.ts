@@ -1,5 +1,7 @@
 // A project with every supported key of a service, and the probes that show what each key has done.
 import assert from 'node:assert/strict'
+import { chmodSync, chownSync } from 'node:fs'
+import { join } from 'node:path'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { succeeded } from '#test/support/meshctl.ts'
@@ -41,8 +43,8 @@ services:
     dns_opt: [timeout:1]
     extra_hosts: ['fixed=192.0.2.7', 'fixed6=2001:db8::7', 'gateway:host-gateway']
     tmpfs: ['/run/app:uid=1000,gid=1001,mode=0700', '/run/tools:exec,size=1m', '/run/plain']
-    secrets: [token, { source: inline, target: own, uid: '1000', mode: 0o400 }]
-    configs: [settings, { source: text, target: /etc/text.conf }]
+    secrets: [token, key, { source: inline, target: own, uid: '1000', mode: 0o400 }]
+    configs: [settings, script, { source: text, target: /etc/text.conf }]
   limits:
     extends: { file: base.yaml, service: base }
     labels: { probe: limits }
@@ -95,8 +97,8 @@ services:
   bridged: { <<: *idle, labels: { probe: bridged }, network_mode: bridge }
 networks: { private: { internal: true }, other: {} }
 volumes: { data: {}, filled: {}, bare: {} }
-secrets: { token: { file: token.txt }, inline: { environment: INLINE } }
-configs: { settings: { file: settings.conf }, text: { content: 'value \${INLINE}' } }
+secrets: { token: { file: token.txt }, key: { file: key.pem }, inline: { environment: INLINE } }
+configs: { settings: { file: settings.conf }, script: { file: script.sh }, text: { content: 'value \${INLINE}' } }
 `,
   'base.yaml':
     'services: { base: { image: busybox, stop_signal: SIGKILL, command: sleep 9999, restart: always } }',
@@ -104,6 +106,8 @@ configs: { settings: { file: settings.conf }, text: { content: 'value \${INLINE}
   'service.env': 'FROM_FILE="x y" # note\nSET=overridden\n',
   'labels.txt': 'from.file=1\n',
   'token.txt': 'token\n',
+  'key.pem': 'key\n',
+  'script.sh': '#!/bin/sh\necho ran\n',
   'settings.conf': 'setting\n',
   'written/file': 'written\n',
   'shared/file': 'shared\n',
@@ -154,6 +158,8 @@ const probes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     'plain tmpfs': `${mount('/run/plain')}; ${isWritable('/run/plain/a')}`,
     'secret from a file': 'cat /run/secrets/token',
     'mode of a secret from a file': "stat -Lc '%u:%g %a' /run/secrets/token",
+    'secret from a private file': file('/run/secrets/key'),
+    'config from an executable file': '/script',
     'secret with an owner': file('/run/secrets/own'),
     'config from a file': 'cat /settings /keys_settings 2>/dev/null; ls / | grep settings',
     'config from a text': file('/etc/text.conf'),
@@ -206,6 +212,9 @@ export async function observeKeys({
 }: Side): Promise<Observations> {
   const runner = await project('keys')
   writeFiles(runner, keysFiles)
+  chownSync(join(runner.dir, 'key.pem'), 1000, 1000)
+  chmodSync(join(runner.dir, 'key.pem'), 0o600)
+  chmodSync(join(runner.dir, 'script.sh'), 0o755)
   await succeeded(runner.run('deploy'))
   const containersOf = async (name: string): Promise<string[]> =>
     (await engine.docker('ps', '-q', '--filter', `label=probe=${name}`)).split('\n').filter(Boolean)

@@ -8,6 +8,7 @@ import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { withDefaultRestart } from './default-restart.ts'
 import { isStopOrder, withJobReruns } from './dependencies.ts'
+import { withFileAttributes } from './file-attributes.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
 import { scaleLabel } from '#model/labels/traffic-labels.ts'
 import { predefinedNetworks } from '#model/network.ts'
@@ -241,6 +242,10 @@ function withPortOrder(
   })
 }
 
+/** Fills in what Compose does where the files say nothing, as far as that leaves a deployed service as it is. */
+const withDefaults = (service: StackService, stack: Stack, current?: ServiceSpec): StackService =>
+  withFileAttributes(withDefaultRestart(service, stack, current), stack, current)
+
 const modeOf = ({ Mode }: ServiceSpec): string => modeView(Mode).kind
 
 function planService(
@@ -251,7 +256,7 @@ function planService(
 ): ServiceStep {
   const { Name } = written.spec
   const current = state.services.find(({ Spec }) => Spec.Name === Name)
-  const service = stack.isSwarmCompatible ? written : withDefaultRestart(written, current?.Spec)
+  const service = stack.isSwarmCompatible ? written : withDefaults(written, stack, current?.Spec)
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
   if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
 

@@ -1,4 +1,5 @@
 // Converts a project to the objects of a stack.
+import type { FileTarget } from '#model/container-spec.ts'
 import type { IpamConfig, NetworkSpec, ServiceSpec } from '#model/docker.ts'
 import {
   dataKinds,
@@ -42,12 +43,17 @@ export interface StackNetwork {
   readonly at: SourcePosition
 }
 
+/** A file's owner and mode, as a spec has them. */
+export type FileAttributes = Pick<FileTarget, 'UID' | 'GID' | 'Mode'>
+
 /** A secret or config. */
 export interface StackData {
   readonly kind: DataKind
   readonly name: string
   /** The spec to create the object from, with its content. Null for an external object. */
   readonly spec: DataSpec | null
+  /** Those of its file. A private file of a machine that is no node is `foreign`: its owner means nothing to a task. */
+  readonly attributes?: FileAttributes | 'foreign'
   readonly at: SourcePosition
 }
 

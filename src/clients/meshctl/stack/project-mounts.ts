@@ -95,22 +95,34 @@ export function createMissingFolders({ missingFolders }: ProjectMounts): void {
   for (const path of missingFolders) mkdirSync(path, { recursive: true })
 }
 
-async function readCluster({ client }: Session, { name, directory }: ComposeProject) {
+/** Finds the id of the node on which the project's folder lies, or null, and whether the caller is a releaser. */
+export async function identifyCaller(
+  { client }: Session,
+  { directory }: ComposeProject,
+): Promise<{ readonly node: string | null; readonly isConfined: boolean }> {
   const isSocket = (await client.http.address()).kind === 'unix'
-  const [caller, services, nodes] = await Promise.all([
-    client.call('GET /mesh/whoami', { query: isSocket ? { folder: directory } : {} }),
-    client.services({ label: [`${namespaceLabel}=${name}`] }),
-    client.call('GET /nodes'),
-  ])
-  const isConfined = caller.Role === 'releaser'
-  const volumes = isConfined ? [] : await client.call('GET /mesh/volumes')
-  const oldNode = nodes.find((it) => isOlderRelease(it.Description.MeshVersion ?? '', firstRelease))
+  const query = isSocket ? { folder: directory } : {}
+  const { Folder, Role } = await client.call('GET /mesh/whoami', { query })
 
   // A socket can be forwarded, or mounted into the container of a CI job. An older daemon does not say.
-  const { Folder } = caller
   const seesFolder = Folder === undefined || Folder.Identity === (await folderIdentityOf(directory))
   return {
     node: isSocket && seesFolder ? (Folder?.NodeID ?? '') : null,
+    isConfined: Role === 'releaser',
+  }
+}
+
+async function readCluster(session: Session, project: ComposeProject) {
+  const { client } = session
+  const [{ node, isConfined }, services, nodes] = await Promise.all([
+    identifyCaller(session, project),
+    client.services({ label: [`${namespaceLabel}=${project.name}`] }),
+    client.call('GET /nodes'),
+  ])
+  const volumes = isConfined ? [] : await client.call('GET /mesh/volumes')
+  const oldNode = nodes.find((it) => isOlderRelease(it.Description.MeshVersion ?? '', firstRelease))
+  return {
+    node,
     oldNode: oldNode?.Description.Hostname,
     keepsBinds: isConfined || oldNode !== undefined,
     deployed: services.map(({ Spec }) => Spec),

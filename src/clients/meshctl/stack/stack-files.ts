@@ -14,6 +14,7 @@ import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { chooseFiles } from './choose-files.ts'
+import { readFileAttributes } from './data-files.ts'
 import { ProjectFiles } from './project-files.ts'
 import { resolveProjectMounts, type ProjectMounts } from './project-mounts.ts'
 
@@ -59,7 +60,11 @@ export async function loadStack(
   const resolved =
     project && (await resolveProjectMounts(session, { project, diagnostics, readFile }))
   const converted = resolved && toStack(resolved.context)
-  const stack = converted && { ...converted, mounts: resolved.mounts }
+  const stack = converted && {
+    ...converted,
+    data: await readFileAttributes(session, project, converted),
+    mounts: resolved.mounts,
+  }
 
   // That `.env` is read can surprise only a user whose stack was deployed without that file.
   const { errors, warnings: all } = diagnostics
