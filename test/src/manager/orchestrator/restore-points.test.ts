@@ -445,9 +445,10 @@ test("a new image of one service begins a restore point of that service's data, 
   )
 })
 
+const needs = (names: string) => ({ ...Labels, [dependsOnLabel]: names })
+
 test('a rollback stops a worker before the site that it depends on, and the database last', () => {
   const shop = new Shop()
-  const needs = (names: string) => ({ ...Labels, [dependsOnLabel]: names })
   shop.deploy('worker', { mounts: [volumeMount('queue')], Labels: needs('api,db,web') })
   shop.deploy('api', { mounts: [volumeMount('cache')], Labels: needs('db') })
   shop.wait(10_000)
