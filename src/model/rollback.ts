@@ -75,10 +75,14 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
   return { kind: 'rolled-back', body, claims }
 }
 
+/** Returns the spec to which an operator's rollback returns, or undefined if there is none. */
+export const manualRollbackSpecOf = (service: Service): ServiceSpec | undefined =>
+  specsAfterRollback(service, { isManual: true })[0]
+
 /** Returns the current and the previous spec that a service has after a rollback. */
 function specsAfterRollback(
   service: Service,
-  { isManual, isUnproven = false }: RollbackRequest,
+  { isManual, isUnproven = false }: Pick<RollbackRequest, 'isManual' | 'isUnproven'>,
 ): [current: ServiceSpec | undefined, previous: ServiceSpec | undefined] {
   const previous = previousSpecOf(service)
   const beforeRestart = specBeforeRestart(service)

@@ -2,9 +2,11 @@
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import type { Service, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
+import { jsonEqual } from '#model/json-equal.ts'
 import { scopedNetworksOf } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { ApiService, ApiServiceStatus, ApiTask } from '#model/responses/objects.ts'
+import { manualRollbackSpecOf } from '#model/rollback.ts'
 import { serviceById, servingOf } from '#model/service.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import type { Stored } from '../server/lookup.ts'
@@ -21,13 +23,10 @@ export function renderService(
   view: ClusterView,
   nowMs: number,
 ): ApiService {
-  const {
-    Amendment: _a,
-    IsImported: _b,
-    Stable: _c,
-    HeldRoutes: _held,
-    ...body
-  } = withoutServiceAuth(stored.body)
+  const visible = withoutServiceAuth(stored.body)
+  const { Amendment, IsImported: _b, Stable: _c, HeldRoutes: _held, ...body } = visible
+  const target = Amendment && manualRollbackSpecOf(visible)
+  const hasOtherTarget = target !== undefined && !jsonEqual(target, body.PreviousSpec)
 
   const service = serviceById(view.catalog, stored.id)
   // These are the ports that are open, which during a canary are those of the stable version.
@@ -42,6 +41,7 @@ export function renderService(
       view,
     ),
     ...(body.PreviousSpec && { PreviousSpec: renderSpec(body.PreviousSpec, view) }),
+    ...(hasOtherTarget && { RollbackSpec: renderSpec(target, view) }),
     Endpoint: inSwarmForm('endpoint', renderEndpoint(serving, view.catalog)),
     ServiceStatus: status ?? undefined,
     UpdateStatus: visibleUpdateStatus(stored, view, nowMs),

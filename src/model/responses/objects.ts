@@ -64,6 +64,8 @@ export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus'> {
   readonly UpdateStatus: Service['UpdateStatus']
   /** Extension: the state of the service's canary, sleep, autoscaling and rebalancing. */
   readonly Traffic?: ApiTraffic
+  /** Extension: the spec that a rollback restores, if that is not `PreviousSpec`, as after a scaling during an update. */
+  readonly RollbackSpec?: Service['Spec']
 }
 
 /** The task counts that `docker service ls` shows as REPLICAS. */

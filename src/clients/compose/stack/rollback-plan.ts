@@ -12,6 +12,8 @@ import type { ServiceSpec } from '#model/docker.ts'
 /** A service that returns to its previous spec. */
 interface RollbackStep {
   readonly service: ApiService
+  /** The spec that it gets. */
+  readonly target: ServiceSpec
   readonly changes: readonly SpecChange[]
   /**
    * Whether a service that writes data gets another image or other secrets. An older database may
@@ -41,7 +43,7 @@ export function planStackRollback(
   const skipped = []
   for (const service of written) {
     const reason = findReasonToSkip(service, deploy)
-    if (reason === null) steps.push(stepOf(service, networks))
+    if (reason === null) steps.push(planServiceRollback(service, networks))
     else skipped.push({ name: service.Spec.Name, reason })
   }
   return { steps, skipped }
@@ -54,8 +56,8 @@ export function planReturn(
   networks: readonly DeployedNetwork[],
 ): StackRollbackPlan {
   const steps = services.flatMap((service) => {
-    const PreviousSpec = specs.find(({ Name }) => Name === service.Spec.Name)
-    return PreviousSpec ? stepOf({ ...service, PreviousSpec }, networks) : []
+    const target = specs.find(({ Name }) => Name === service.Spec.Name)
+    return target ? stepOf(service, target, networks) : []
   })
   return { steps, skipped: [] }
 }
@@ -74,18 +76,38 @@ function findReasonToSkip(
     : 'it was changed since the deploy'
 }
 
-function stepOf(service: ApiService, networks: readonly DeployedNetwork[]): RollbackStep {
-  const { Spec, PreviousSpec = Spec } = service
+/** Plans the rollback of one service. */
+export const planServiceRollback = (
+  service: ApiService,
+  networks: readonly DeployedNetwork[],
+): RollbackStep =>
+  stepOf(service, service.RollbackSpec ?? service.PreviousSpec ?? service.Spec, networks)
+
+function stepOf(
+  service: ApiService,
+  target: ServiceSpec,
+  networks: readonly DeployedNetwork[],
+): RollbackStep {
+  const { Spec } = service
   // A rollback leaves a service running or stopped as it is.
   const changes = specChanges(
     withNetworkNames(Spec, networks),
-    withNetworkNames(PreviousSpec, networks),
+    withNetworkNames(target, networks),
   ).filter(({ field }) => field !== `Labels.${stoppedLabel}`)
 
-  const isWriter = [Spec, PreviousSpec].some((spec) => classifyMounts(spec).some(writesData))
+  const isWriter = [Spec, target].some((spec) => classifyMounts(spec).some(writesData))
   const isRisky = changes.some(({ field }) => field === 'Image' || field.startsWith('Secrets.'))
-  return { service, changes, endangersData: isWriter && isRisky }
+  return { service, target, changes, endangersData: isWriter && isRisky }
 }
+
+/** Returns a warning for each step that endangers data. */
+export const describeEndangeredData = (steps: readonly RollbackStep[]): string[] =>
+  steps
+    .filter(({ endangersData }) => endangersData)
+    .map(
+      ({ service }) =>
+        `${service.Spec.Name} writes data, which is not rolled back; its earlier image or secrets may not work with that data`,
+    )
 
 /** Describes the steps of a plan, one line for each change. */
 export const describeRollback = ({ steps }: StackRollbackPlan): string[] =>
@@ -102,7 +124,7 @@ export function describeMixedBuilds(
   services: readonly ApiService[],
   { steps }: StackRollbackPlan,
 ): string[] {
-  const restored = new Map(steps.map(({ service }) => [service.ID, service.PreviousSpec]))
+  const restored = new Map(steps.map(({ service, target }) => [service.ID, target]))
   const pinned = services
     .map(({ ID, Spec }) => restored.get(ID) ?? Spec)
     .filter(({ Mode }) => !isJob(Mode))

@@ -3,18 +3,15 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { pipeline } from 'node:stream/promises'
 import { parseJsonObject } from '#mesh/base/json.ts'
-import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import type { ApiCall } from '../../api-client/http-client.ts'
 import type { MeshClient } from '../../api-client/mesh-client.ts'
 import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
-import type { WriteResult } from '#model/responses/objects.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
-import type { ServiceSpec } from '#model/docker.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
-import { withReplicas } from '#model/service.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
 import { pollDocument } from './poll-document.ts'
+import { actionNames, performAction, type ActionName } from './service-actions.ts'
 import { listShownFields } from './shown-labels.ts'
 
 /** The pattern of an id or a name in a path. It cannot hold a slash, a dot or an escape. */
@@ -53,7 +50,7 @@ export type ProxiedRead = (typeof documents)[number] | `GET /mesh/${'whoami' | '
 const documentPaths = anyOf(...documents.map((it) => it.slice('GET /'.length).replace('{}', name)))
 const logPaths = anyOf(`(?:services|tasks)/${name}/logs`)
 const specPath = anyOf(`services/(${name})/spec`)
-const actionPaths = anyOf(`services/(${name})/(scale|restart|rollback|promote|wake)`)
+const actionPaths = anyOf(`services/(${name})/(${actionNames.join('|')})`)
 
 /**
  * How long the watch stream may stay silent before the next manager is tried. It is more than two
@@ -97,9 +94,8 @@ export async function proxyApiCall(
       const hint = 'start `meshctl dashboard` without --read-only'
       throw refusal(403, 'read-only', 'this dashboard is read-only', '', hint)
     }
-    const { Replicas } = await readFields(req)
-    const { Warnings } = await changeService(client, service, action, Replicas)
-    return sendValue(res, 200, { Warnings } satisfies WriteResult)
+    const fields = await readFields(req)
+    return sendValue(res, 200, await performAction(client, service, action as ActionName, fields))
   }
 
   if (req.method === 'GET') {
@@ -196,36 +192,4 @@ async function relay(client: MeshClient, call: ApiCall, res: ServerResponse): Pr
   // The cluster must not be able to make the browser render a response as a page of this origin.
   res.writeHead(200, { 'content-type': 'application/octet-stream' }).flushHeaders()
   await pipeline(chunks, res)
-}
-
-/**
- * Scales, restarts, rolls back, promotes or wakes a service. The daemon checks the user's role, and
- * records the write in its audit log.
- */
-function changeService(
-  client: MeshClient,
-  reference: string,
-  action: string,
-  replicas: unknown,
-): Promise<WriteResult> {
-  if (action === 'wake') return client.call('POST /services/{}/wake', reference)
-  if (action === 'promote') {
-    return client.call('POST /services/{}/promote', reference, { query: { full: 'false' } })
-  }
-  return retryOutOfSequence(async () => {
-    const { ID, Version, Spec } = await client.call('GET /services/{}', reference)
-    if (action === 'rollback') return client.rollBackService(ID, Version.Index, Spec)
-    if (action === 'restart') return client.restartService(ID, Version.Index, Spec)
-    return client.updateService(ID, Version.Index, { spec: scaled(Spec, replicas) })
-  })
-}
-
-function scaled(spec: ServiceSpec, replicas: unknown): ServiceSpec {
-  if (typeof replicas !== 'number' || !Number.isSafeInteger(replicas) || replicas < 0) {
-    throw refusal(400, 'bad-request', 'the number of replicas must be a whole number, 0 or more')
-  }
-  const changed = withReplicas(spec, replicas)
-  if (changed !== null) return changed
-  const why = 'it is a global service, which runs one task on each node'
-  throw refusal(400, 'bad-request', `service ${spec.Name} cannot be scaled`, why)
 }

@@ -2,10 +2,10 @@
 import { signal } from '@preact/signals'
 import type { ResponseOf } from '#model/responses/endpoints/endpoints.ts'
 import type { EdgeSummary, SignInResult } from '#model/responses/extensions.ts'
-import type { WriteResult } from '#model/responses/objects.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { formatQuery, toRequest, type CallArguments } from '../../api-client/endpoint-call.ts'
 import type { DashboardIdentity, ProxiedRead } from '../server/api-proxy.ts'
+import type { ActionName, ActionResult } from '../server/service-actions.ts'
 
 const sessionKey = 'meshd.session'
 const requestTimeoutMs = 20_000
@@ -91,10 +91,14 @@ export async function call<Name extends ProxiedRead>(
   return JSON.parse(await getText(path + formatQuery(query), limits.signal, limits.timeoutMs))
 }
 
-/** Sends a change, and returns the API's warnings. */
-export async function post(path: string, body: object): Promise<readonly string[]> {
-  const response = await send(`/api${path}`, AbortSignal.timeout(requestTimeoutMs), body)
-  return ((await response.json()) as WriteResult).Warnings ?? []
+/** Asks for an action on the service with this id. */
+export async function postAction(
+  id: string,
+  name: ActionName,
+  body: object,
+): Promise<ActionResult> {
+  const limit = AbortSignal.timeout(requestTimeoutMs)
+  return (await (await send(`/api/services/${id}/${name}`, limit, body)).json()) as ActionResult
 }
 
 /** The callbacks of `readStream`. */

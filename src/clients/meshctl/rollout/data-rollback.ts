@@ -82,7 +82,7 @@ async function confirmPlan(
   const { client, io } = session
   const { steps } = planReturn(services, point.Specs, await client.call('GET /networks'))
   const stopped = steps.filter(
-    ({ changes, service }) => changes.length === 0 && isStopped(service.PreviousSpec?.Labels),
+    ({ changes, target }) => changes.length === 0 && isStopped(target.Labels),
   )
   const volumes = listOf(point.Volumes.map(({ Name }) => Name))
   const lines = [

@@ -2,6 +2,7 @@
 import type { ApiService } from '#model/responses/objects.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import {
+  describeEndangeredData,
   describeMixedBuilds,
   describeRollback,
   planStackRollback,
@@ -50,16 +51,12 @@ export async function rollBackStack(
   if (plan.steps.length === 0) throw nothingToRollBack(stack, plan)
   if (flags.dryRun === true || !wait.isQuiet) io.out(`${describeRollback(plan).join('\n')}\n`)
 
-  const writers = plan.steps.filter(({ endangersData }) => endangersData)
-  for (const { service } of writers) {
-    io.err(
-      `warning: ${service.Spec.Name} writes data, which is not rolled back; its earlier image or secrets may not work with that data\n`,
-    )
-  }
+  const dangers = describeEndangeredData(plan.steps)
+  for (const warning of dangers) io.err(`warning: ${warning}\n`)
   const services = plan.steps.map(({ service }) => service)
   const RolledBackServices = services.map(({ Spec }) => Spec.Name)
   if (!(await checkChange(session, { RolledBackServices }, flags, { listsOn: 'out' }))) return
-  if (writers.length > 0 && flags.yes !== true) await confirm(session, 'Roll back?')
+  if (dangers.length > 0 && flags.yes !== true) await confirm(session, 'Roll back?')
 
   await forEachItem(services, session, (service) => submitRollback(session, service))
   if (flags.detach === true) return

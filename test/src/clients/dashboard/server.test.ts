@@ -11,6 +11,9 @@ import { after, test } from 'node:test'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
+import type { ActionPlan } from '#clients/dashboard/server/service-actions.ts'
+import { describeSpecChange, specChanges } from '#model/spec-changes.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import type { DocumentDelta } from '#model/responses/document-delta.ts'
@@ -266,29 +269,87 @@ test('shows routing labels and rules, without credentials and values of header f
   }
 })
 
+/** Returns a function that asks for an action on the service `full`. */
+const actionsOf =
+  (browser: DashboardSession) =>
+  async (action: string, fields: unknown = {}) => {
+    const { status, body } = await browser.call(`/api/services/full/${action}`, { body: fields })
+    return { status, ...(JSON.parse(body) as { Plan?: ActionPlan; message?: string }) }
+  }
+
 test('scales, restarts and rolls back, and keeps the rest of the spec', async () => {
   await using api = await startApi()
   await api.call('POST', '/services/create', fullSpec)
   const { Spec } = await serviceOf(api)
   await using browser = await signedIn([api])
-  const act = async (action: string, body: unknown = {}) =>
-    (await browser.call(`/api/services/full/${action}`, { body })).status
-  assert.equal(await act('scale', { Replicas: 4 }), 200)
+  const act = actionsOf(browser)
+
+  assert.equal((await act('scale', { Replicas: 4 })).status, 200)
   const scaled = { ...Spec, Mode: { Replicated: { Replicas: 4 } } }
   assert.deepEqual((await serviceOf(api)).Spec, scaled)
-  assert.equal(await act('restart'), 200)
+  assert.equal((await act('restart')).status, 200)
   const TaskTemplate = { ...Spec.TaskTemplate, ForceUpdate: 1 }
   assert.deepEqual((await serviceOf(api)).Spec, { ...scaled, TaskTemplate })
-  // A restart leaves the target as it is, so the rollback undoes the scaling.
-  assert.equal(await act('rollback'), 200)
+
+  // Neither a restart nor the same count replaces the target, so the rollback undoes the scaling.
+  await act('scale', { Replicas: 4 })
+  const { Plan } = await act('rollback')
+  assert.match(Plan?.Changes.join() ?? '', /^~ Replicas: 4 → \d$/)
+  assert.equal((await act('rollback', { Confirmed: Plan?.ID })).status, 200)
+
   const tooLong = { Replicas: 1, more: 'a'.repeat(1024) }
   for (const body of [{}, { Replicas: -1 }, { Replicas: 1.5 }, { Replicas: '1' }, null, tooLong]) {
-    assert.equal(await act('scale', body), 400)
+    assert.equal((await act('scale', body)).status, 400)
   }
   await using viewer = await signedIn([api], true)
   assert.match((await viewer.call('/api/mesh/whoami')).body, /"Role":"reader"/)
-  assert.equal((await viewer.call('/api/services/full/restart', { body: {} })).status, 403)
+  assert.equal((await actionsOf(viewer)('restart')).status, 403)
   assert.deepEqual((await serviceOf(api)).Spec, Spec)
+})
+
+test('a rollback does what its plan says, and nothing once the service has changed', async () => {
+  await using api = await startApi()
+  const update = (...flags: string[]) =>
+    meshctl(api.socketPath, ['service', 'update', '-d', '--no-resolve-image', ...flags, 'full'])
+  const TaskTemplate = { ContainerSpec: { Image: 'app:1', Env: ['KEY=old-secret'] } }
+  await api.call('POST', '/services/create', { Name: 'full', TaskTemplate })
+  await update('--image=app:2', '--env-add=KEY=new-secret')
+  await using browser = await signedIn([api])
+  const act = actionsOf(browser)
+
+  const readSpec = async () => ((await api.call('GET', '/services/full')).json as ApiService).Spec
+
+  const { Plan: first } = await act('rollback')
+  assert.deepEqual(first?.Changes, ['~ Env.KEY', '~ Image: app:2 → app:1'])
+
+  // A scaling during the update outlasts its rollback.
+  await act('scale', { Replicas: 3 })
+  const { Plan: second } = await act('rollback', { Confirmed: first?.ID })
+  const before = await readSpec()
+  assert.equal(before.TaskTemplate.ContainerSpec.Image, 'app:2')
+
+  await act('rollback', { Confirmed: second?.ID })
+  const changes = specChanges(before, await readSpec())
+  assert.deepEqual(changes.map(describeSpecChange), second?.Changes)
+  assert.deepEqual(second?.Changes, first?.Changes)
+})
+
+test('a stopped service keeps its replicas, and only starts', async () => {
+  await using api = await startApi()
+  await api.call('POST', '/services/create', fullSpec)
+  const { Spec } = await serviceOf(api)
+  await meshctl(api.socketPath, ['service', 'stop', '-d', 'full'])
+  await using browser = await signedIn([api])
+  const act = actionsOf(browser)
+
+  for (const action of ['scale', 'restart', 'run']) {
+    assert.match((await act(action, { Replicas: 0 })).message ?? '', /it is stopped$/)
+  }
+  assert.equal((await act('start')).status, 200)
+  assert.deepEqual((await serviceOf(api)).Spec, Spec)
+
+  await act('scale', { Replicas: 0 })
+  assert.match((await act('restart')).message ?? '', /it has no tasks$/)
 })
 
 test('a stream is never a page, has only cluster events, and ends with its request', async () => {

@@ -1,22 +1,21 @@
-// Scale, restart, wake, promote and roll back. Each is confirmed in a dialog, which also shows the API's error.
+// The buttons that change a service. Each is confirmed in a dialog, which shows its plan and the API's error.
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import { post } from '../api.ts'
+import type { ActionName, ActionPlan } from '../../server/service-actions.ts'
+import { postAction } from '../api.ts'
 import { caller, clusterName, connectionError } from '../store.ts'
-import { Notice } from './elements.tsx'
+import { Loading, Notice, WithCode } from './elements.tsx'
 
-const actions = {
+const actions: Readonly<Record<ActionName, { title: string; text: string }>> = {
+  start: { title: 'Start', text: 'It gets the replicas back that it had before it was stopped.' },
   scale: { title: 'Scale', text: 'Surplus tasks finish their connections before they stop.' },
   restart: {
     title: 'Restart',
     text: 'Every task is replaced, in the order and at the pace of the update settings.',
   },
-  run: {
-    title: 'Run now',
-    text: 'A new run of the job starts. It may replace one that is in progress.',
-  },
+  run: { title: 'Run now', text: 'A new run of the job starts.' },
   wake: { title: 'Wake', text: 'Its tasks start, and it sleeps again after its idle time.' },
   promote: {
     title: 'Promote',
@@ -24,15 +23,13 @@ const actions = {
   },
   rollback: {
     title: 'Roll back',
-    text: 'The service returns to its spec before the last change. Scaling and restarting count as changes.',
+    text: 'This undoes the last update or scaling. A restart, a stop and a start do not count.',
   },
-} as const
-
-type ActionName = keyof typeof actions
+}
 
 /**
- * The buttons that scale, restart, wake, promote or roll back a service. A user with the role
- * `reader` gets none; the server enforces that too.
+ * The buttons for what a service can do in its present state. A user with the role `reader` gets
+ * none; the server enforces that too.
  */
 export function ServiceActions({ service }: { service: ServiceSummary }): JSX.Element | null {
   const [open, setOpen] = useState<ActionName | null>(null)
@@ -47,12 +44,14 @@ export function ServiceActions({ service }: { service: ServiceSummary }): JSX.El
       {actions[name].title}
     </button>
   )
+
+  const { IsStopped, Traffic, Mode, Job, DesiredTasks } = service
+  const resume = IsStopped ? 'start' : Traffic?.IsAsleep && 'wake'
   return (
     <div class="actions">
-      {service.Mode === 'replicated' && button('scale')}
-      {button(service.Job === undefined ? 'restart' : 'run')}
-      {service.Traffic?.IsAsleep && button('wake')}
-      {service.Traffic?.CanaryPercent !== undefined && button('promote')}
+      {resume ? button(resume) : Mode === 'replicated' && button('scale')}
+      {!resume && (Job === undefined ? button('restart', DesiredTasks > 0) : button('run'))}
+      {Traffic?.CanaryPercent !== undefined && button('promote')}
       {button('rollback', service.CanRollBack)}
       {open !== null && (
         <ActionDialog name={open} service={service} onClose={() => setOpen(null)} />
@@ -61,42 +60,67 @@ export function ServiceActions({ service }: { service: ServiceSummary }): JSX.El
   )
 }
 
+/** The response to a dialog's latest request. */
+interface ActionOutcome {
+  readonly plan?: ActionPlan
+  /** The plan that the user had confirmed no longer holds. */
+  readonly isReplanned?: boolean
+  readonly error?: string
+  /** Present once the action is performed. */
+  readonly warnings?: readonly string[]
+}
+
 function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClose: () => void }) {
   const { name, service } = props
   const { title, text } = actions[name]
   const dialog = useRef<HTMLDialogElement>(null)
   const [replicas, setReplicas] = useState(String(service.DesiredTasks))
   const [isSending, setIsSending] = useState(false)
-  const [result, setResult] = useState<{ error?: string; warnings?: readonly string[] }>({})
-
-  useLayoutEffect(() => {
-    dialog.current?.showModal()
-    dialog.current?.querySelector('input')?.select()
-  }, [])
+  const [{ plan, isReplanned, error, warnings }, setOutcome] = useState<ActionOutcome>({})
   const close = (): void => dialog.current?.close()
 
   const send = async (): Promise<void> => {
     setIsSending(true)
     try {
-      const body = name === 'scale' ? { Replicas: Number(replicas) } : {}
-      // As in Swarm, a forced update runs a job again.
-      const action = name === 'run' ? 'restart' : name
-      const warnings = await post(`/services/${service.ID}/${action}`, body)
-      if (warnings.length === 0) close()
-      else setResult({ warnings })
-    } catch (error) {
-      setResult({ error: errorMessage(error) })
+      const fields = {
+        Confirmed: plan?.ID,
+        ...(name === 'scale' && { Replicas: Number(replicas) }),
+      }
+      const result = await postAction(service.ID, name, fields)
+      if ('Plan' in result) setOutcome({ plan: result.Plan, isReplanned: plan !== undefined })
+      else if (result.Warnings?.length) setOutcome({ warnings: result.Warnings })
+      else close()
+    } catch (cause) {
+      setOutcome({ error: errorMessage(cause) })
     }
     setIsSending(false)
   }
 
-  const isDone = result.warnings !== undefined
+  useLayoutEffect(() => {
+    dialog.current?.showModal()
+    dialog.current?.querySelector('input')?.select()
+    // A rollback that confirms no plan changes nothing, and returns its plan.
+    if (name === 'rollback') void send()
+  }, [])
+
+  // An Enter that was pressed twice must not accept a risk.
+  const cancel = useRef<HTMLButtonElement>(null)
+  const hasRisks = (plan?.Risks.length ?? 0) > 0
+  useLayoutEffect(() => void (hasRisks && cancel.current?.focus()), [hasRisks])
+
+  const isDone = warnings !== undefined
   const onSubmit = (event: Event): void => {
     event.preventDefault()
     if (isDone) close()
     else if (!isSending) void send()
   }
+  const onReplicas = (value: string): void => {
+    setReplicas(value)
+    setOutcome({})
+  }
 
+  const isPlanning = name === 'rollback' && isSending && plan === undefined
+  const confirmation = hasRisks ? `${title} anyway` : title
   return (
     <dialog class="card" ref={dialog} aria-labelledby="action-title" onClose={props.onClose}>
       <form onSubmit={onSubmit}>
@@ -106,7 +130,9 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
         <p>
           Cluster: <b>{clusterName.value}</b>
         </p>
-        <p class="note">{text}</p>
+        <p class="note">
+          {text} {name === 'rollback' && service.IsStopped && 'The service stays stopped.'}
+        </p>
         {name === 'scale' && (
           <label>
             Replicas
@@ -115,31 +141,70 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
               min={0}
               required
               value={replicas}
-              onInput={({ currentTarget }) => setReplicas(currentTarget.value)}
+              onInput={({ currentTarget }) => onReplicas(currentTarget.value)}
             />
           </label>
         )}
-        {result.error !== undefined && (
+        {isPlanning && <Loading what="the plan" />}
+        {isReplanned && (
+          <Notice tone="warn" title="Nothing was done, because the service has changed." isAlert>
+            This is the new plan.
+          </Notice>
+        )}
+        {plan && name === 'rollback' && <PlannedChanges changes={plan.Changes} />}
+        {plan && <PlanNotices {...plan} />}
+        {error !== undefined && (
           <Notice tone="bad" title="The request failed." isAlert>
-            {result.error}
+            {error}
           </Notice>
         )}
         {isDone && (
           <Notice tone="warn" title="Accepted with warnings:" isAlert>
-            {result.warnings?.join('; ')}
+            <WithCode text={warnings.join('; ')} />
           </Notice>
         )}
         <div class="actions">
           {!isDone && (
-            <button class="button" type="button" onClick={close}>
+            <button class="button" type="button" ref={cancel} onClick={close}>
               Cancel
             </button>
           )}
           <button class="button primary" type="submit" aria-disabled={isSending}>
-            {isDone ? 'Close' : isSending ? 'Sending…' : title}
+            {isDone ? 'Close' : isSending ? 'Sending…' : confirmation}
           </button>
         </div>
       </form>
     </dialog>
   )
 }
+
+function PlannedChanges({ changes }: { changes: readonly string[] }): JSX.Element {
+  if (changes.length === 0) return <p>The earlier version has the same settings.</p>
+  return (
+    <ul class="plan" aria-label="Changes">
+      {changes.map((change) => (
+        <li>{change}</li>
+      ))}
+    </ul>
+  )
+}
+
+const PlanNotices = ({ Risks, Warnings, RestorePoint }: ActionPlan): JSX.Element => (
+  <>
+    {Risks.map((text) => (
+      <Notice tone="bad" title="Risk:" isAlert>
+        <WithCode text={text} />.
+      </Notice>
+    ))}
+    {Warnings.map((text) => (
+      <Notice tone="warn" title="Warning:">
+        <WithCode text={text} />.
+      </Notice>
+    ))}
+    {RestorePoint && (
+      <Notice tone="busy" title="There is a restore point.">
+        This button leaves the data as it is; <WithCode text={RestorePoint} />.
+      </Notice>
+    )}
+  </>
+)

@@ -1,0 +1,187 @@
+// The changes that a browser can make to a service, and the plans that it must confirm first.
+import { hash } from 'node:crypto'
+import type { ServiceSpec } from '#model/docker.ts'
+import { hideRuleValues } from '#model/edge/rule-values.ts'
+import { isStopped } from '#model/labels/service-labels.ts'
+import { scaleLabel, trafficSettingsOf } from '#model/labels/traffic-labels.ts'
+import type { AccessProposal } from '#model/responses/access.ts'
+import type { ApiService, WriteResult } from '#model/responses/objects.ts'
+import { namespaceLabel, withReplicas, withStopped } from '#model/service.ts'
+import { describeSpecChange } from '#model/spec-changes.ts'
+import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { MeshClient } from '../../api-client/mesh-client.ts'
+import {
+  describeOmitted,
+  offerDataRollback,
+  readRestorePoint,
+} from '../../api-client/restore-point.ts'
+import { describeEndangeredData, planServiceRollback } from '../../compose/stack/rollback-plan.ts'
+import { refusal } from './messages.ts'
+
+/** What an action would do, in the words of `meshctl`. */
+export interface ActionPlan {
+  /** Stands for the service's spec and the risks. The action is performed only while they stay the same. */
+  readonly ID: string
+  /** The settings that change, and the ways that open or close. */
+  readonly Changes: readonly string[]
+  readonly Warnings: readonly string[]
+  /** The possible losses, for which `meshctl` needs `--accept`. */
+  readonly Risks: readonly string[]
+  /** The command that returns the data too, with the age of the restore point. */
+  readonly RestorePoint?: string
+}
+
+/** The warnings of an action that was performed, or else the plan that must be confirmed. */
+export type ActionResult = WriteResult | { readonly Plan: ActionPlan }
+
+/** The body of a request, as the browser has sent it. `Confirmed` is the id of a plan. */
+type ActionFields = Readonly<Partial<Record<'Replicas' | 'Confirmed', unknown>>>
+
+type ServiceAction = (
+  client: MeshClient,
+  service: ApiService,
+  fields: ActionFields,
+) => Promise<ActionResult>
+
+const noWarnings: WriteResult = { Warnings: null }
+
+const serviceActions = {
+  start,
+  scale,
+  restart,
+  run,
+  rollback: rollBack,
+  wake: (client, { ID }) => client.call('POST /services/{}/wake', ID),
+  promote: (client, { ID }) =>
+    client.call('POST /services/{}/promote', ID, { query: { full: 'false' } }),
+} satisfies Record<string, ServiceAction>
+
+export type ActionName = keyof typeof serviceActions
+export const actionNames = Object.keys(serviceActions)
+
+/**
+ * Performs an action, unless it has a plan that `fields` do not confirm. The daemon checks the user's
+ * role, and records the write in its audit log.
+ *
+ * @throws ClientError 409 if the action would have no effect, or the error of a call.
+ */
+export const performAction = (
+  client: MeshClient,
+  reference: string,
+  name: ActionName,
+  fields: ActionFields,
+): Promise<ActionResult> =>
+  retryOutOfSequence(async () =>
+    serviceActions[name](client, await client.call('GET /services/{}', reference), fields),
+  )
+
+const conflict = ({ Name }: ServiceSpec, verb: string, why: string) =>
+  refusal(409, 'conflict', `service ${Name} cannot be ${verb}`, why)
+
+const replicasOf = ({ Mode }: ServiceSpec): number | undefined => Mode?.Replicated?.Replicas
+
+function refuseIfStopped(spec: ServiceSpec, verb: string): void {
+  if (isStopped(spec.Labels)) throw conflict(spec, verb, 'it is stopped')
+}
+
+async function start(client: MeshClient, { ID, Version, Spec }: ApiService): Promise<WriteResult> {
+  if (!isStopped(Spec.Labels)) throw conflict(Spec, 'started', 'it is not stopped')
+  const spec = withStopped(Spec, false)
+  const { Warnings } = await client.updateService(ID, Version.Index, { spec })
+  const idle =
+    replicasOf(Spec) === 0 ? ['it has 0 replicas, so no task starts until you scale it'] : []
+  return { Warnings: [...(Warnings ?? []), ...idle] }
+}
+
+function restart(client: MeshClient, { ID, Version, Spec }: ApiService): Promise<WriteResult> {
+  refuseIfStopped(Spec, 'restarted')
+  if (replicasOf(Spec) === 0) throw conflict(Spec, 'restarted', 'it has no tasks')
+  return client.restartService(ID, Version.Index, Spec)
+}
+
+async function run(client: MeshClient, { ID, Spec }: ApiService): Promise<WriteResult> {
+  refuseIfStopped(Spec, 'run')
+  await client.call('POST /services/{}/run', ID)
+  return noWarnings
+}
+
+async function scale(
+  client: MeshClient,
+  service: ApiService,
+  { Replicas, Confirmed }: ActionFields,
+): Promise<ActionResult> {
+  const { ID, Version, Spec } = service
+  if (typeof Replicas !== 'number' || !Number.isSafeInteger(Replicas) || Replicas < 0) {
+    throw refusal(400, 'bad-request', 'the number of replicas must be a whole number, 0 or more')
+  }
+  const spec = withReplicas(Spec, Replicas)
+  if (spec === null) {
+    throw conflict(Spec, 'scaled', 'it is a global service, which runs one task on each node')
+  }
+  refuseIfStopped(Spec, 'scaled')
+
+  // A write that changes no count would only replace the target of a rollback.
+  const current = replicasOf(Spec)
+  if (Replicas === current) return noWarnings
+  if (current !== 0 && Replicas > 0 && trafficSettingsOf(Spec.Labels ?? {}).scale !== null) {
+    throw conflict(Spec, 'scaled', `the label ${scaleLabel} chooses its replicas`)
+  }
+
+  const Plan = await checkProposal(client, service, { Services: [spec] })
+  if (Plan.Risks.length > 0 && Confirmed !== Plan.ID) return { Plan }
+  return client.updateService(ID, Version.Index, { spec })
+}
+
+async function rollBack(
+  client: MeshClient,
+  service: ApiService,
+  { Confirmed }: ActionFields,
+): Promise<ActionResult> {
+  const { ID, Version, Spec, PreviousSpec } = service
+  if (PreviousSpec === undefined) throw conflict(Spec, 'rolled back', 'it has no earlier version')
+  const checked = await checkProposal(client, service, { RolledBackServices: [Spec.Name] })
+  if (Confirmed === checked.ID) {
+    return client.rollBackService(ID, Version.Index, Spec, { isPreviewed: true })
+  }
+
+  const step = planServiceRollback(service, await client.call('GET /networks'))
+  const { offer, omitted = [] } = (await findRestorePoint(client, service)) ?? {}
+  const Plan: ActionPlan = {
+    ...checked,
+    Changes: [...step.changes.map(describeSpecChange), ...checked.Changes],
+    Warnings: [...describeEndangeredData([step]), ...omitted, ...checked.Warnings],
+    ...(offer && { RestorePoint: offer }),
+  }
+  return { Plan }
+}
+
+/** Asks what a change would open, close and risk, as `meshctl` does before it writes. */
+async function checkProposal(
+  client: MeshClient,
+  { ID, SpecVersion }: ApiService,
+  body: AccessProposal,
+): Promise<ActionPlan> {
+  const { Changes, Warnings, Risks } = await client.call('POST /mesh/access/validate', { body })
+  const risks = Risks.map(({ Text, Remedy }) => (Remedy ? `${Text}; ${Remedy}` : Text))
+  return {
+    ID: hash('sha256', JSON.stringify([ID, SpecVersion, body, Risks.map((it) => it.ID)])),
+    Changes: Changes.map(({ Text }) => hideRuleValues(Text)),
+    Warnings: Warnings.map(hideRuleValues),
+    Risks: risks.map(hideRuleValues),
+  }
+}
+
+/** Words the restore point of a service's own update, or else that of its stack's deploy. */
+async function findRestorePoint(client: MeshClient, { ID, Spec }: ApiService) {
+  const stack = Spec.Labels?.[namespaceLabel]
+  const owners = [
+    { owner: ID, command: `service rollback --data ${Spec.Name}` },
+    ...(stack ? [{ owner: stack, command: `stack rollback --data ${stack}` }] : []),
+  ]
+  for (const { owner, command } of owners) {
+    const point = await readRestorePoint({ client }, owner)
+    const offer = offerDataRollback(point, command)
+    if (point !== null && offer !== null) return { offer, omitted: describeOmitted(point) }
+  }
+  return null
+}
