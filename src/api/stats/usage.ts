@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { nodeById } from '#model/node.ts'
 import { maxNamedUsers } from '#model/stats/overload.ts'
-import type { UsagePeaks, UsageSeries } from '#model/stats/stats-api.ts'
+import type { UsagePeaks, UsageSeries, UsageStats } from '#model/stats/stats-api.ts'
 import { usageStepMs, usageSteps } from '#model/stats/usage-history.ts'
 import { figureSchema } from '#wire/ingress-counts.ts'
 import { userKindSchema, userNameSchema } from '#wire/records.ts'
@@ -19,7 +19,11 @@ const seriesSchema = z.object({
     .array(z.object({ Kind: userKindSchema, Name: userNameSchema, Peaks: peaks }))
     .max(maxNamedUsers),
 })
-const schema: z.ZodType<UsagePeaks> = z.object({ Cpus: seriesSchema, MemoryBytes: seriesSchema })
+const schema: z.ZodType<UsagePeaks> = z.object({
+  Cpus: seriesSchema,
+  MemoryBytes: seriesSchema,
+  RecordedSeconds: figureSchema.optional(),
+})
 
 /** `GET /mesh/stats/nodes/{id or name}/usage`: the last day of one machine. Only that node is asked. */
 export const getNodeUsage: ApiHandler<'GET /mesh/stats/nodes/{}/usage'> = async (
@@ -47,13 +51,18 @@ export const getServiceUsage: ApiHandler<'GET /mesh/stats/services/{}/usage'> = 
   request,
 ) => {
   context.requireManager()
-  const service = findService(context.localView(), request.reference).body.Spec.Name
+  const view = context.localView()
+  const service = findService(view, request.reference).body.Spec.Name
   const path = `/mesh/stats/usage/self?${new URLSearchParams({ service }).toString()}` as const
   const history = await context.fanOut.queryShared(
     { path, schema, local: () => localPeaks(context, service) },
     ({ reports, missing }) => ({
       StepSeconds,
       ...sumPeaks([...reports.values()]),
+      Partial: [...reports].flatMap(([id, { RecordedSeconds = Infinity }]) => {
+        const Name = nodeById(view.catalog, id)?.name ?? id
+        return RecordedSeconds < usageSteps * StepSeconds ? { Name, RecordedSeconds } : []
+      }),
       Missing: missing,
     }),
   )
@@ -73,7 +82,7 @@ function localPeaks({ deps }: ApiContext, service: string | null): UsagePeaks {
 
 /** Sums the nodes' totals. A step is null if no node has a peak for it. */
 function sumPeaks(reports: readonly UsagePeaks[]): UsagePeaks {
-  const seriesOf = (figure: keyof UsagePeaks): UsageSeries => {
+  const seriesOf = (figure: keyof UsageStats): UsageSeries => {
     const Total = Array.from({ length: usageSteps }, (_, step) => {
       const known = reports.flatMap((report) => report[figure].Total[step] ?? [])
       return known.length === 0 ? null : known.reduce((sum, each) => sum + each)

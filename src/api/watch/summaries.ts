@@ -19,6 +19,7 @@ import { hostOf, type NetworkView } from '#model/network.ts'
 import { nodeById, nodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import {
+  isRollback,
   namespaceLabel,
   serviceView,
   servingOf,
@@ -120,6 +121,7 @@ export function* summarizeService(
     Job: summarizeJob(catalog, service),
     UpToDateTasks,
     UpdateStatus: apiUpdateStatus(body),
+    ...(isRollback(body) && !body.UpdateStatus?.Cause && { IsManualRollback: true }),
     IsStopped: service.mesh.isStopped,
     ...summarizeTraffic(catalog, service),
     CanRollBack: body.PreviousSpec !== undefined,

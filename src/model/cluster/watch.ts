@@ -82,6 +82,8 @@ export interface ServiceSummary {
   /** The running tasks that already have the current spec: the progress of a rollout. */
   readonly UpToDateTasks: number
   readonly UpdateStatus: UpdateStatus | undefined
+  /** Set if `UpdateStatus` is that of a rollback for which an operator has asked. */
+  readonly IsManualRollback?: true
   /** Whether `meshctl service stop` has stopped the service. */
   readonly IsStopped: boolean
   /**

@@ -257,7 +257,10 @@ export interface UsageSeries {
 }
 
 /** The last day of each figure of `UsageStats`. */
-export type UsagePeaks = Readonly<Record<keyof UsageStats, UsageSeries>>
+export interface UsagePeaks extends Readonly<Record<keyof UsageStats, UsageSeries>> {
+  /** Of one node: the time since its first sample. A node of meshd 1.2 does not send it. */
+  readonly RecordedSeconds?: number | undefined
+}
 
 /**
  * `GET /mesh/stats/nodes/{id or name}/usage` and `GET /mesh/stats/services/{id or name}/usage`: the
@@ -265,6 +268,8 @@ export type UsagePeaks = Readonly<Record<keyof UsageStats, UsageSeries>>
  */
 export interface DailyUsage extends UsagePeaks {
   readonly StepSeconds: number
+  /** Of a service: the nodes whose history is shorter than a day, because it begins with their daemon. */
+  readonly Partial?: readonly { readonly Name: string; readonly RecordedSeconds: number }[]
   readonly Missing: readonly MissingNode[]
 }
 

@@ -69,10 +69,12 @@ const stepAt = (atMs: number): number => Math.floor(atMs / usageStepMs)
 export class UsageHistory {
   readonly #machine = new PeakRing()
   readonly #subjects = new Map<string, UsageSubject & { readonly ring: PeakRing }>()
+  #firstAtMs: number | null = null
 
   /** Adds one sample. If the history is full, it forgets the subjects that ended first. */
   add(atMs: number, machine: UsageStats | null, usages: readonly NamedUsage[]): void {
     const step = stepAt(atMs)
+    this.#firstAtMs ??= atMs
     if (machine !== null) this.#machine.add(step, machine)
 
     const added: NamedUsage[] = []
@@ -122,6 +124,7 @@ export class UsageHistory {
       Total: ring?.series(figure, stepAt(nowMs)) ?? [],
       Largest: [],
     })
-    return { Cpus: seriesOf('Cpus'), MemoryBytes: seriesOf('MemoryBytes') }
+    const RecordedSeconds = Math.round((nowMs - (this.#firstAtMs ?? nowMs)) / 1000)
+    return { Cpus: seriesOf('Cpus'), MemoryBytes: seriesOf('MemoryBytes'), RecordedSeconds }
   }
 }

@@ -72,7 +72,7 @@ const pages = [
   ['#/services/db/traffic', 'db', 'Open connections'],
   ['#/services/waiting', 'waiting', '1 task pending'],
   ['#/services/failing/tasks', 'failing', 'Task failing.1 failed'],
-  ['#/services/web/tasks', 'web', '24-hour peak'],
+  ['#/services/web/tasks', 'web', 'Peak since'],
   ['#/routes', 'Routes', 'Shadowed'],
   ['#/routes/staff', 'staff', 'Where the time went'],
   ['#/routes?search=web.localhost', 'Routes', 'gets the request'],
@@ -193,6 +193,47 @@ test('the page of a broken service opens with the cause', async () => {
   assert.match((await page.locator('.tabs + *').textContent()) ?? '', /^1 task failed\..*exit/)
 })
 
+test('idle services do not hide an outage, and a link lists the services to check', async () => {
+  const names = Array.from({ length: 7 }, (_, at) => `a${at}`)
+  for (const name of names)
+    await create(`${name} --replicas 0 --label mesh.route=${name}.test:80 meshd/whoami`)
+  await showPage(page, '#/routes', 'Routes')
+  await page.getByRole('row', { name: /^a6.test.*Scaled to 0/ }).waitFor()
+  await showPage(page, '#/', 'Cluster')
+  const panel = page.getByRole('group', { name: 'Need attention' })
+  await panel.getByRole('link', { name: 'locked.test' }).waitFor()
+  await panel.getByRole('row', { name: 'failing Failing' }).waitFor()
+  assert.equal(await panel.getByText(/^a\d/).count(), 0)
+
+  await page.getByRole('link', { name: /services to check/ }).click()
+  await page.getByRole('link', { name: 'waiting' }).waitFor()
+  assert.equal(await page.getByRole('link', { name: 'a0', exact: true }).count(), 0)
+  await page.getByLabel('Filter services').fill('a6')
+  await page.getByRole('link', { name: 'a6', exact: true }).click()
+  await page.getByText('No output yet').waitFor()
+  await page.goBack()
+  assert.equal(await page.getByLabel('Filter services').inputValue(), 'a6')
+  await run(`service rm ${names.join(' ')}`)
+})
+
+test('a service that was rolled back says why, and a stopped service starts', async () => {
+  await create(
+    'undone --replicas 2 --update-failure-action rollback --update-monitor 2s none sleep 3600',
+  )
+  await showPage(page, '#/services/undone', 'undone')
+  await page.getByText('2/2 running').waitFor()
+  await run('service update -d --args false undone')
+  await page.getByText('Rolled back', { exact: true }).waitFor()
+  await page.locator('.notice', { hasText: /The last update failed.*exit/ }).waitFor()
+
+  await run('service stop undone')
+  await page.getByRole('button', { name: 'Start', exact: true }).click()
+  assert.equal(await page.getByRole('button', { name: /Scale|Restart/ }).count(), 0)
+  await page.getByRole('dialog').getByRole('button', { name: 'Start' }).click()
+  await page.getByText('2/2 running').waitFor()
+  await run('service rm undone')
+})
+
 test('a TCP port has byte rates, and no latency or errors', async () => {
   await showPage(page, '#/services', 'Stacks and services')
   const table = page.getByRole('group', { name: 'Services: shop' })
@@ -234,7 +275,7 @@ test('the keyboard alone opens a service, scales it, rolls it back and restarts 
 
   const confirm = async (name: string): Promise<void> => {
     await page.keyboard.press('Enter')
-    await page.getByRole('dialog').waitFor()
+    await page.getByRole('dialog').getByRole('button', { name }).waitFor()
     await pressUntilFocused('Tab', name)
     await page.keyboard.press('Enter')
     await page.getByRole('dialog').waitFor({ state: 'detached' })

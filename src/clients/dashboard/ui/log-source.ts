@@ -27,6 +27,14 @@ export function logTarget(
   return `${path}/logs${formatQuery(query)}`
 }
 
+/** Whether no task has written a line, as all their nodes confirm. */
+export async function isLogEmpty(log: ChosenLog, signal: AbortSignal): Promise<boolean> {
+  let isEmpty = true
+  const onChunk = (): void => void (isEmpty = false)
+  await readStream(logTarget(log, { tail: '1' }), signal, { hasHeartbeat: false, onChunk })
+  return isEmpty
+}
+
 /**
  * Reads a whole log, and lets the browser save it.
  *

@@ -21,6 +21,7 @@ const networksById = computed(() => state.value.networks)
 
 export const nodes = computed(() => sortByName(nodesById.value.values()))
 export const services = computed(() => sortByName(servicesById.value.values()))
+export const servicesByName = computed(() => new Map(services.value.map((it) => [it.Name, it])))
 export const networks = computed(() => sortByName(networksById.value.values()))
 export const tasksByServiceId = computed(() =>
   Map.groupBy(tasksById.value.values(), ({ ServiceID }) => ServiceID),

@@ -220,6 +220,7 @@ test("a service's day of CPU and memory is summed over the nodes, and a node's i
   const service = await cluster.get<DailyUsage>('/mesh/stats/services/web/usage')
   assert.deepEqual([service.StepSeconds, service.Cpus.Total.length], [300, 288])
   assert.deepEqual(service.MemoryBytes.Total.slice(-2), [null, 4096])
+  assert.deepEqual(service.Partial?.map(({ Name }) => Name).sort(), ['n1', 'n2'])
 
   const { Total, Largest } = (await cluster.get<DailyUsage>('/mesh/stats/nodes/n2/usage')).Cpus
   assert.deepEqual([Total.at(-1), Largest[0]?.Name, Largest[0]?.Peaks.at(-1)], [1, 'web', 0.5])

@@ -24,9 +24,12 @@ export function formatPercent(share: Measured): string {
   return share > 0 && share < 0.0001 ? '<0.01%' : `${formatNumber(share * 100)}%`
 }
 
-/** Formats a use of CPU, where 1 is one fully used CPU: `0.25 CPUs`. */
-export const formatCpus = (cpus: Measured): string =>
-  isKnown(cpus) ? `${formatNumber(cpus)} ${cpus === 1 ? 'CPU' : 'CPUs'}` : unknown
+/** Formats a use of CPU, where 1 is one fully used CPU: `0.25 CPUs`, `0.0034 CPUs`. */
+export function formatCpus(cpus: Measured): string {
+  if (!isKnown(cpus)) return unknown
+  const amount = cpus < 0.1 ? Number(cpus.toPrecision(2)) : formatNumber(cpus)
+  return `${amount} ${cpus === 1 ? 'CPU' : 'CPUs'}`
+}
 
 const byteUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
 
@@ -57,6 +60,12 @@ function formatMinutes(minutes: number): string {
   if (minutes < 120) return countOf(minutes, 'minute')
   if (minutes < 48 * 60) return countOf(Math.floor(minutes / 60), 'hour')
   return countOf(Math.floor(minutes / (24 * 60)), 'day')
+}
+
+/** Formats a time of the last day to the minute: `14:05`, `yesterday 23:50`. */
+export function formatMinute(atMs: number, nowMs: number): string {
+  const isToday = new Date(atMs).getDate() === new Date(nowMs).getDate()
+  return `${isToday ? '' : 'yesterday '}${formatClock(atMs).slice(0, 5)}`
 }
 
 /** Formats the local time of day as `HH:MM:SS`. */

@@ -17,9 +17,11 @@ export interface HealthLabel {
 /** Whether a state is amber or red. */
 export const isProblem = ({ tone }: HealthLabel): boolean => tone === 'warn' || tone === 'bad'
 
-/** Orders red states before all others. */
-export const bySeverity = (a: HealthLabel, b: HealthLabel): number =>
-  Number(b.tone === 'bad') - Number(a.tone === 'bad')
+const severityOf = (health: HealthLabel): number =>
+  health.tone === 'bad' ? 2 : Number(isProblem(health))
+
+/** Orders red states first, and then amber states. */
+export const bySeverity = (a: HealthLabel, b: HealthLabel): number => severityOf(b) - severityOf(a)
 
 /** Returns the state of a node. */
 export function healthOfNode(node: NodeSummary): HealthLabel {
@@ -56,15 +58,22 @@ const overdueAfterMs = 5 * 60_000
 export const isOverdue = ({ Job, IsStopped }: ServiceSummary, nowMs: number): boolean =>
   !IsStopped && nowMs > Date.parse(Job?.NextExecution ?? '') + overdueAfterMs
 
+/** Returns the state of a service that has no tasks on purpose, or null for any other. */
+export function idleStateOf(service: ServiceSummary): HealthLabel | null {
+  if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
+  if (service.Traffic?.IsAsleep) return { tone: 'idle', text: 'Asleep' }
+  const isScaledToZero = service.Mode === 'replicated' && service.DesiredTasks === 0
+  return isScaledToZero ? { tone: 'idle', text: 'Scaled to 0' } : null
+}
+
 /** Returns the state of a service. Its `tasks` show whether they keep failing. */
 export function healthOfService(
   service: ServiceSummary,
   nowMs: number = Date.now(),
   tasks: readonly TaskSummary[] = [],
 ): HealthLabel {
-  if (service.IsStopped) return { tone: 'idle', text: 'Stopped' }
-  if (service.Traffic?.IsAsleep) return { tone: 'idle', text: 'Asleep' }
   return (
+    idleStateOf(service) ??
     healthOfJob(service, nowMs) ??
     healthOfRollout(service) ??
     healthOfReplicas(service, nowMs, tasks)
@@ -147,7 +156,8 @@ function healthOfReplicas(
   }
   if (running < desired || hasError) return { tone: 'warn', text: 'Degraded' }
   if (desired === 0) return { tone: 'idle', text: 'No tasks' }
-  if (update === 'rollback_completed') return { tone: 'warn', text: 'Rolled back' }
+  const hasFailedUpdate = update === 'rollback_completed' && !service.IsManualRollback
+  if (hasFailedUpdate) return { tone: 'warn', text: 'Rolled back' }
   return { tone: 'good', text: 'Running' }
 }
 

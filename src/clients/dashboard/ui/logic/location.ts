@@ -63,6 +63,16 @@ export const serviceHref = (name: string, tab: ServiceTab = 'overview'): string 
 export const routeHref = (name: string, protocol = 'http'): string =>
   `#/routes/${encodeURIComponent(protocol === 'http' ? name : `${protocol}/${name}`)}`
 
+/** Removes `user:password@` from a URL. Without a scheme it needs the colon, because `web@file` names a route. */
+export const withoutCredentials = (url: string): string =>
+  url.replace(/^(?:(\s*https?:\/\/)[^\s/?#]*|[^\s/?#:]*:[^\s/?#]*)@/i, '$1')
+
+/** Returns the address of a section with a text in its search. A password stays out of the browser's history. */
+export const searchHref = (section: PageLocation['section'], text: string): string =>
+  `#/${section}${text === '' ? '' : `?${new URLSearchParams({ search: withoutCredentials(text) })}`}`
+
 /** Returns the address of the list of routes, with a text or a URL in its search. */
-export const routeSearchHref = (search: string): string =>
-  search === '' ? '#/routes' : `#/routes?${new URLSearchParams({ search })}`
+export const routeSearchHref = (search: string): string => searchHref('routes', search)
+
+/** The search that lists the amber and red services. */
+export const unhealthySearch = 'is:unhealthy'

@@ -1,12 +1,13 @@
 // A figure with the chart of its recent past.
-import type { ComponentChildren, JSX } from 'preact'
+import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import { formatClock, formatPercent, formatSize, formatThroughput } from '../logic/format.ts'
 import { loneIndexesOf } from '../logic/traffic.ts'
+import { peakOf } from '../logic/usage.ts'
 import { theme } from '../theme.ts'
-import { Figure } from './elements.tsx'
+import { Figure, Legend } from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
 
 const chartHeight = 150
@@ -25,8 +26,8 @@ interface ChartProps {
   readonly current: number | null | undefined
   readonly values: readonly (number | null)[]
   readonly stepSeconds: number
-  /** The time that the values cover, as an adjective. The default is `15-minute`. */
-  readonly span?: string
+  /** Names the highest value, with the time that the values cover. The default is `15-minute peak`. */
+  readonly peakLabel?: string
   readonly format: (value: number | null | undefined) => string
   /** The custom property that holds the colour of the line. */
   readonly color: string
@@ -34,12 +35,12 @@ interface ChartProps {
   readonly minTop: number
   /** Further lines. Their number and colours must not change. */
   readonly lines?: readonly Pick<ChartProps, 'color' | 'values'>[]
-  /** What is shown below the chart, such as a legend. */
-  readonly children?: ComponentChildren
+  /** Returns the legend for the step under the pointer, or for the whole chart if that is null. */
+  readonly legend?: (step: number | null) => readonly { label: string; color: string }[]
 }
 
 export function Chart(props: ChartProps): JSX.Element {
-  const { label, values, stepSeconds, format, span = '15-minute', lines = [] } = props
+  const { label, values, stepSeconds, format, peakLabel = '15-minute peak', lines = [] } = props
   const container = useRef<HTMLDivElement>(null)
   const plot = useRef<uPlot | null>(null)
   const marks = useRef(props.marks)
@@ -68,8 +69,7 @@ export function Chart(props: ChartProps): JSX.Element {
     plot.current?.setData([times, [...values], ...lines.map((line) => [...line.values])])
   }, [values, theme.value])
 
-  const known = [...values, props.current ?? null].filter((value) => value !== null)
-  const peak = `${span} peak: ${format(known.length === 0 ? null : Math.max(...known))}`
+  const peak = `${peakLabel}: ${format(peakOf([...values, props.current ?? null]))}`
   const pointedAtMs = (plot.current?.data[0][pointed ?? 0] ?? 0) * 1000
   const note = pointed === null ? peak : `${formatClock(pointedAtMs)}: ${format(values[pointed])}`
   const isNear = ({ atMs }: ChartMark): boolean =>
@@ -82,7 +82,7 @@ export function Chart(props: ChartProps): JSX.Element {
     <div class="card chart" title={title}>
       <Figure label={label} value={value} note={note} />
       <div class="plot" ref={container} role="img" aria-label={`${label}. ${peak}`} />
-      {props.children}
+      {props.legend && <Legend entries={props.legend(pointed)} />}
     </div>
   )
 }

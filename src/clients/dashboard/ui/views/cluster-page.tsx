@@ -2,7 +2,8 @@
 import type { JSX } from 'preact'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatThroughput } from '../logic/format.ts'
-import { isJobService, isProblem } from '../logic/health.ts'
+import { bySeverity, idleStateOf, isJobService, isProblem } from '../logic/health.ts'
+import { searchHref, unhealthySearch } from '../logic/location.ts'
 import { describeErrors } from '../logic/traffic.ts'
 import { cluster, currentHealthOf, nodes, services, stats, statsByServiceId } from '../store.ts'
 import { AttentionPanel } from './attention-panel.tsx'
@@ -55,8 +56,6 @@ function WithRouting({ children }: { children: JSX.Element }): JSX.Element {
   )
 }
 
-const needsAttention = (service: ServiceSummary): boolean => isProblem(currentHealthOf(service))
-
 function Totals(): JSX.Element {
   const ready = nodes.value.filter(({ State }) => State === 'ready').length
   const notReady = nodes.value.length - ready
@@ -64,7 +63,7 @@ function Totals(): JSX.Element {
   const lasting = services.value.filter((service) => !isJobService(service))
   const running = lasting.reduce((sum, { RunningTasks }) => sum + RunningTasks, 0)
   const desired = lasting.reduce((sum, { DesiredTasks }) => sum + DesiredTasks, 0)
-  const unhealthy = services.value.filter(needsAttention).length
+  const problems = services.value.map(currentHealthOf).filter(isProblem).sort(bySeverity)
 
   const totals = stats.value?.Totals
   const errors = totals && describeErrors(totals.Clients.Recent)
@@ -84,10 +83,14 @@ function Totals(): JSX.Element {
         label="Tasks"
         value={`${formatNumber(running)} / ${formatNumber(desired)}`}
         note={
-          <Status tone={unhealthy > 0 ? 'warn' : 'good'}>
-            {unhealthy > 0
-              ? `${countOf(unhealthy, 'service')} to check`
-              : countOf(services.value.length, 'service')}
+          <Status tone={problems[0]?.tone ?? 'good'}>
+            {problems.length > 0 ? (
+              <a href={searchHref('services', unhealthySearch)}>
+                {countOf(problems.length, 'service')} to check
+              </a>
+            ) : (
+              countOf(services.value.length, 'service')
+            )}
           </Status>
         }
       />
@@ -109,7 +112,7 @@ function Totals(): JSX.Element {
 
 /** Ranks by the requests of 5 minutes, because current rates would make the rows jump. */
 const rankOf = (service: ServiceSummary): number => {
-  if (needsAttention(service)) return Number.MAX_SAFE_INTEGER
+  if (idleStateOf(service)) return -2
   const { Traffic, Trend = [] } = statsByServiceId.value.get(service.ID) ?? {}
   if (!Traffic) return -1
   return Traffic.Http
@@ -118,8 +121,14 @@ const rankOf = (service: ServiceSummary): number => {
 }
 
 function TopServices({ routing }: { routing: PolledRouting }): JSX.Element {
-  const ranked = services.value.toSorted((a, b) => rankOf(b) - rankOf(a))
-  const isCutOff = ranked.length > maxListedServices
+  const isCutOff = services.value.length > maxListedServices
+  const ranked = services.value
+    .map((service) => ({
+      service,
+      health: currentHealthOf(service),
+      rank: isCutOff ? rankOf(service) : 0,
+    }))
+    .sort((a, b) => bySeverity(a.health, b.health) || b.rank - a.rank)
   if (ranked.length === 0) return <NoServices />
   return (
     <Panel
@@ -128,7 +137,7 @@ function TopServices({ routing }: { routing: PolledRouting }): JSX.Element {
     >
       <ServiceTable
         label="Services"
-        services={isCutOff ? ranked.slice(0, maxListedServices) : services.value}
+        services={ranked.slice(0, maxListedServices).map(({ service }) => service)}
         routing={routing}
       />
     </Panel>

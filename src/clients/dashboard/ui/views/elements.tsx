@@ -39,6 +39,14 @@ export const WithCode = ({ text }: { text: string }): JSX.Element => (
   <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</>
 )
 
+/** A text on one line. If it is too long, its last characters stay, and those before them give way. */
+export const Elided = ({ text, tailLength }: { text: string; tailLength: number }): JSX.Element => (
+  <span class="elided">
+    <span>{text.slice(0, -tailLength)}</span>
+    <span>{text.slice(-tailLength)}</span>
+  </span>
+)
+
 /** Takes the place of content that does not exist, and says how to get some. */
 export function Empty(props: Parent & { title: string; level?: 'h1' }): JSX.Element {
   const Title = props.level ?? 'strong'

@@ -5,14 +5,14 @@ import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder } from '#model/formats/log-frames.ts'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { readStream } from '../api.ts'
-import { downloadLog, logTarget, type ChosenLog } from '../log-source.ts'
+import { downloadLog, isLogEmpty, logTarget, type ChosenLog } from '../log-source.ts'
 import { parseLogFrame, type ShownLogLine } from '../logic/activity.ts'
 import { formatClock } from '../logic/format.ts'
 import { healthOfTask } from '../logic/health.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { repeatWhileVisible, type Polled } from '../polling.ts'
 import { nodesById, tasksById } from '../store.ts'
-import { Loaded, Notice, Panel, WithCode } from './elements.tsx'
+import { Elided, Loaded, Notice, Panel, WithCode } from './elements.tsx'
 import { nameOfTask, type ServiceTasksProps } from './service-tasks.tsx'
 
 const maxLines = 500
@@ -156,6 +156,8 @@ function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]
       }, renderIntervalMs)
     }
 
+    const onError = (error: string): void => setLog(({ data }) => ({ data, error }))
+
     const run = (signal: AbortSignal): Promise<void> => {
       const decoder = new LogFrameDecoder()
       const received: NumberedLine[] = []
@@ -167,11 +169,19 @@ function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]
         lines = received
         showSoon()
       }
-      const reader = { hasHeartbeat: false, onOpen: showSoon, onChunk }
+      // A stream opens before the nodes have read their logs, so its silence does not show that there is no output.
+      const showUnlessLoading = async (): Promise<void> => {
+        await new Promise((resolve) => setTimeout(resolve, renderIntervalMs))
+        if (lines.length > 0 || (await isLogEmpty(chosen, signal))) showSoon()
+      }
+      const onOpen = (): void =>
+        void showUnlessLoading().catch(
+          (cause: unknown) => signal.aborted || onError(errorMessage(cause)),
+        )
+      const reader = { hasHeartbeat: false, onOpen, onChunk }
       return readStream(logTarget(chosen, { follow: '1', tail: String(tail) }), signal, reader)
     }
 
-    const onError = (error: string): void => setLog(({ data }) => ({ data, error }))
     const stop = repeatWhileVisible({ delayMs: 5000, run, onError })
     return () => {
       stop()
@@ -180,6 +190,13 @@ function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]
   }, [])
   return log
 }
+
+/** The name of a line's task. A phone shows only the part from the last dot on, such as the slot. */
+const LogSource = ({ name }: { name: string }): JSX.Element => (
+  <span class="log-source" title={name}>
+    <Elided text={name} tailLength={name.length - name.lastIndexOf('.')} />
+  </span>
+)
 
 function LogView(props: { chosen: ChosenLog; tail: number; filter: string }): JSX.Element {
   const log = useLog(props.chosen, props.tail)
@@ -217,8 +234,8 @@ function LogView(props: { chosen: ChosenLog; tail: number; filter: string }): JS
             )}
             {shown.map((line) => (
               <div key={line.number} class={line.isStderr ? 'stderr' : undefined}>
-                <span class="note wide">{formatClock(line.atMs)}</span>
-                <span class="log-source">{props.chosen.sourceOf(line)}</span>
+                <span class="note">{formatClock(line.atMs)}</span>
+                <LogSource name={props.chosen.sourceOf(line)} />
                 <span>{line.text}</span>
               </div>
             ))}

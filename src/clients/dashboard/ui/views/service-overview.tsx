@@ -18,7 +18,13 @@ import { statsByServiceId } from '../store.ts'
 import { Bar, Figure, Notice } from './elements.tsx'
 import { RefusedCalls } from './service-access.tsx'
 import { ServiceLogs } from './service-logs.tsx'
-import { OutlierNotices, PortProblems, WhyFailing, WhyStuck } from './service-problems.tsx'
+import {
+  OutlierNotices,
+  PortProblems,
+  WhyFailing,
+  WhyRolledBack,
+  WhyStuck,
+} from './service-problems.tsx'
 import { ErrorRate, StatsNotice } from './service-table.tsx'
 import type { ServiceTasksProps } from './service-tasks.tsx'
 
@@ -46,6 +52,7 @@ function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
   return (
     <>
       <WhyFailing service={service} tasks={tasks} />
+      <WhyRolledBack service={service} tasks={tasks} />
       <OutlierNotices outliers={statsByServiceId.value.get(service.ID)?.Outliers} />
       <WhyStuck service={service} tasks={tasks} />
       {hasRollout(service) && service.Traffic?.CanaryPercent === undefined && (

@@ -48,6 +48,34 @@ export function WhyFailing({ service, tasks }: ServiceTasksProps): JSX.Element |
   )
 }
 
+/** A notice about the service's last rollback, with the cause if an update has failed. */
+export function WhyRolledBack({ service, tasks }: ServiceTasksProps): JSX.Element | null {
+  const { UpdateStatus: status, IsManualRollback } = service
+  if (status?.State !== 'rollback_started' && status?.State !== 'rollback_completed') return null
+  const time = <RelativeTime atMs={Date.parse(status.CompletedAt ?? status.StartedAt)} />
+  if (IsManualRollback) {
+    if (status.State === 'rollback_started') return null
+    return (
+      <Notice tone="idle" title="Rolled back on request,">
+        {time}.
+      </Notice>
+    )
+  }
+
+  // For a task that has ended by itself, the message has the id, but not the error.
+  const { Message } = status
+  const error = tasks.find(({ ID }) => Message.includes(ID))?.Err ?? ''
+  return (
+    <Notice tone="warn" title="The last update failed, and was rolled back">
+      {time}.
+      <ul>
+        <li>{Message}</li>
+        {!Message.includes(error) && <li>{error}</li>}
+      </ul>
+    </Notice>
+  )
+}
+
 const causeOf = (task: TaskSummary): string | undefined => {
   if (!isWanted(task) || hasEnded(task) || task.State === 'pending') return undefined
   return nodesById.value.get(task.NodeID ?? '')?.State === 'down' ? 'the node is down' : task.Err

@@ -1,23 +1,36 @@
 // All services, grouped by stack.
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
+import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { countOf } from '../logic/format.ts'
-import { services } from '../store.ts'
+import { bySeverity, isProblem } from '../logic/health.ts'
+import { unhealthySearch } from '../logic/location.ts'
+import { useSearch } from '../search.ts'
+import { currentHealthOf, services } from '../store.ts'
 import { Empty, PageHeader, Panel, ShowMore } from './elements.tsx'
 import { ImagePanel } from './image-panel.tsx'
 import { NoServices, ServiceTable, StatsNotice, useRouting } from './service-table.tsx'
 
 const stacksPerPage = 20
 
+function findServices(search: string): ServiceSummary[] {
+  if (search === unhealthySearch) {
+    return services.value
+      .filter((service) => isProblem(currentHealthOf(service)))
+      .sort((a, b) => bySeverity(currentHealthOf(a), currentHealthOf(b)))
+  }
+  return services.value.filter(({ Name, Image, Stack = '' }) =>
+    `${Name} ${Image} ${Stack}`.toLowerCase().includes(search),
+  )
+}
+
 export function ServicesPage(): JSX.Element {
   const routing = useRouting()
-  const [filter, setFilter] = useState('')
+  const [filter, setFilter] = useSearch('services')
   const [limit, setLimit] = useState(stacksPerPage)
 
   const all = services.value
-  const matching = all.filter(({ Name, Image, Stack = '' }) =>
-    `${Name} ${Image} ${Stack}`.toLowerCase().includes(filter.trim().toLowerCase()),
-  )
+  const matching = findServices(filter.trim().toLowerCase())
   const stacks = [...Map.groupBy(matching, ({ Stack }) => Stack)].sort(
     ([a], [b]) => Number(a === undefined) - Number(b === undefined),
   )

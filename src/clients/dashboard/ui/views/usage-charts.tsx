@@ -1,17 +1,17 @@
 // The last day of the CPU and memory of a node or a service.
 import type { JSX } from 'preact'
-import { nameOfUser, type UsageSeries, type UsageStats } from '#model/stats/stats-api.ts'
-import { formatCpus, formatSize } from '../logic/format.ts'
+import type { DailyUsage, UsageStats } from '#model/stats/stats-api.ts'
+import { formatCpus, formatMinute, formatSize } from '../logic/format.ts'
+import { countRecordedSteps, listLateNodes, peakOf, usageLinesOf } from '../logic/usage.ts'
 import { usePolled } from '../polling.ts'
 import { Chart } from './chart.tsx'
-import { Legend, Loaded, Notice } from './elements.tsx'
+import { Loaded, Notice } from './elements.tsx'
 
 const refreshMs = 30_000
 const totalColor = '--accent'
-const userColors = ['--warn', '--teal', '--violet']
 
 const figures = [
-  { name: 'Cpus', label: 'CPU', format: formatCpus, minTop: 0.1 },
+  { name: 'Cpus', label: 'CPU', format: formatCpus, minTop: 0.01 },
   { name: 'MemoryBytes', label: 'Memory', format: formatSize, minTop: 2 ** 20 },
 ] as const
 
@@ -26,34 +26,35 @@ export function UsageCharts({ of, id, current }: UsageChartsProps): JSX.Element 
   const polled = usePolled(refreshMs, `GET /mesh/stats/${of}/{}/usage`, id)
   return (
     <Loaded from={polled} what="the history of CPU and memory">
-      {({ StepSeconds, Missing, ...usage }) => (
+      {(usage) => (
         <>
-          {Missing.length > 0 && (
-            <Notice tone="warn" title="The charts lack the history of some nodes:">
-              {Missing.map(({ Name }) => Name).join(', ')}.
-            </Notice>
-          )}
+          <HistoryGaps usage={usage} />
           <div class="charts">
-            {figures.map(({ name, ...figure }) => (
-              <Chart
-                {...figure}
-                // The number of lines of a chart cannot change.
-                key={`${name} ${usage[name].Largest.length}`}
-                span="24-hour"
-                stepSeconds={StepSeconds}
-                marks={[]}
-                current={current?.[name]}
-                color={totalColor}
-                values={usage[name].Total}
-                lines={linesOf(usage[name])}
-              >
-                {of === 'nodes' && (
-                  <Legend
-                    entries={[{ label: 'all', color: totalColor }, ...linesOf(usage[name])]}
-                  />
-                )}
-              </Chart>
-            ))}
+            {figures.map(({ name, ...figure }) => {
+              const { total, users } = usageLinesOf(usage, name)
+              const legend = (step: number | null) =>
+                [{ label: 'all', color: totalColor, values: total }, ...users].map(
+                  ({ label, color, values }) => ({
+                    label: `${label}: ${figure.format(step === null ? peakOf(values) : values[step])}`,
+                    color,
+                  }),
+                )
+              return (
+                <Chart
+                  {...figure}
+                  // The number and the colours of a chart's lines cannot change.
+                  key={[name, ...users.map(({ color }) => color)].join()}
+                  peakLabel={peakLabelOf(usage)}
+                  stepSeconds={usage.StepSeconds}
+                  marks={[]}
+                  current={current?.[name]}
+                  color={totalColor}
+                  values={total}
+                  lines={users}
+                  {...(of === 'nodes' && { legend })}
+                />
+              )
+            })}
           </div>
         </>
       )}
@@ -61,10 +62,28 @@ export function UsageCharts({ of, id, current }: UsageChartsProps): JSX.Element 
   )
 }
 
-/** Returns a line for each user. It is at 0 while the user did not run, so that a short build shows as a spike. */
-const linesOf = ({ Total, Largest }: UsageSeries) =>
-  Largest.map((user, rank) => ({
-    label: nameOfUser(user),
-    color: userColors[rank] ?? totalColor,
-    values: Total.map((total, step) => user.Peaks[step] ?? (total === null ? null : 0)),
-  }))
+const formatAgo = (seconds: number): string => formatMinute(Date.now() - seconds * 1000, Date.now())
+
+/** Says since when the charts have data, unless that is a whole day. */
+function peakLabelOf(usage: DailyUsage): string {
+  const steps = countRecordedSteps(usage)
+  if (steps === usage.MemoryBytes.Total.length) return '24-hour peak'
+  return steps === 0
+    ? 'No history yet. Peak'
+    : `Peak since about ${formatAgo((steps - 0.5) * usage.StepSeconds)}`
+}
+
+function HistoryGaps({ usage }: { usage: DailyUsage }): JSX.Element | null {
+  const gaps = [
+    ...usage.Missing.map(({ Name }) => Name),
+    ...listLateNodes(usage).map(
+      ({ Name, RecordedSeconds }) => `${Name} before its start at ${formatAgo(RecordedSeconds)}`,
+    ),
+  ]
+  if (gaps.length === 0) return null
+  return (
+    <Notice tone="warn" title="The charts lack the history of some nodes:">
+      {gaps.join(', ')}.
+    </Notice>
+  )
+}

@@ -136,7 +136,7 @@ describe('tiles', () => {
   })
 })
 
-const update = (State: 'updating' | 'paused') => ({
+const update = (State: 'updating' | 'paused' | 'rollback_completed') => ({
   UpdateStatus: { State, StartedAt: '', Message: '' },
 })
 
@@ -146,6 +146,9 @@ test('the state of a service names its worst problem', () => {
     [{ RunningTasks: 1 }, 'Degraded'],
     [{ RunningTasks: 1, ...update('updating') }, 'Updating'],
     [update('paused'), 'Update paused'],
+    [update('rollback_completed'), 'Rolled back'],
+    [{ ...update('rollback_completed'), IsManualRollback: true }, 'Running'],
+    [{ RunningTasks: 0, DesiredTasks: 0, ...update('paused') }, 'Scaled to 0'],
     [{ RunningTasks: 0, ...update('paused') }, 'Not running'],
     [{ RunningTasks: 0, IsStopped: true }, 'Stopped'],
     [{ RunningTasks: 0, CompletedTasks: 2, Job: { State: 'completed' } }, 'Completed'],

@@ -7,8 +7,13 @@ import {
   noRequests,
   timesOf,
 } from '#clients/dashboard/ui/logic/routes/recent-requests.ts'
-import { healthOfRoute, urlOfSearch } from '#clients/dashboard/ui/logic/routes/route-list.ts'
+import {
+  healthOfRoute,
+  idleStateOfTargets,
+  urlOfSearch,
+} from '#clients/dashboard/ui/logic/routes/route-list.ts'
 import { loneIndexesOf } from '#clients/dashboard/ui/logic/traffic.ts'
+import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
 import type { RouteStats } from '#model/stats/stats-api.ts'
@@ -31,7 +36,24 @@ test('a route is green only while it has a task and serves its clients', () => {
   const Outliers = [{ Name: 'web.2', Kind: 'slow' }] as const
   assert.equal(healthOfRoute(router, { ...served, Outliers }).text, 'Slow replica')
   assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served).text, 'No ready task')
-  assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served, true).text, 'Asleep')
+})
+
+test('a route without tasks is red unless all its targets are off on purpose', () => {
+  const stateOf = (...targets: Partial<ServiceSummary>[]): string => {
+    const wanted = { Mode: 'replicated', DesiredTasks: 1 }
+    const byName = new Map(
+      targets.map((it, at) => [`s${at}`, { ...wanted, ...it } as ServiceSummary]),
+    )
+    const empty = { ...router, Tasks: 0, Targets: [...byName.keys()].map((name) => `${name}:80`) }
+    const failing = { Serving: 'failing' } as RouteStats
+    const { tone, text } = healthOfRoute(empty, failing, idleStateOfTargets(empty, byName))
+    return `${tone} ${text}`
+  }
+  assert.equal(stateOf({ IsStopped: true }), 'idle Stopped')
+  assert.equal(stateOf({ Traffic: { IsAsleep: true } }), 'idle Asleep')
+  assert.equal(stateOf({ DesiredTasks: 0 }), 'idle Scaled to 0')
+  assert.equal(stateOf({ DesiredTasks: 0 }, {}), 'bad No ready task')
+  assert.equal(stateOf({ DesiredTasks: 0, Mode: 'global' }), 'bad No ready task')
 })
 
 test('a route has the state that `route ls` prints', () => {
@@ -47,7 +69,11 @@ test('a search that looks like a URL asks about the usual entry point', () => {
   }
   assert.equal(urlOfSearch(' a.test/x?y ', edge), 'https://a.test:8443/x?y')
   assert.equal(urlOfSearch('http://nas:81', edge), 'http://nas:81/')
-  for (const text of ['', 'shop', '/api', 'a.test login']) {
+  for (const text of ['https://me:p@ss@a.test', 'me:pass@a.test/', 'a.test#top', 'a.test/#/x?y']) {
+    assert.equal(urlOfSearch(text, edge), 'https://a.test:8443/')
+    assert.doesNotMatch(routeSearchHref(text), /me|ss/)
+  }
+  for (const text of ['', 'shop', '/api', 'a.test login', 'a.test@mesh']) {
     assert.equal(urlOfSearch(text, edge), null)
   }
   assert.equal(parseLocation(routeSearchHref('a.test/x?y#z')).search, 'a.test/x?y#z')

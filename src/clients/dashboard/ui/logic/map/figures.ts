@@ -25,7 +25,7 @@ export class MapFigures {
   readonly #hasRoutes: boolean
   readonly #services
   readonly #routes
-  readonly #routeStates
+  readonly #routeRows
   readonly #ports
   /** The traffic of containers and outside servers, by their names. */
   readonly #backends
@@ -35,7 +35,7 @@ export class MapFigures {
     healthOf: (service: ServiceSummary) => HealthLabel,
     routes: readonly RouteRow[],
   ) {
-    this.#routeStates = new Map(routes.map(({ router, health }) => [routeIdOf(router), health]))
+    this.#routeRows = new Map(routes.map((row) => [routeIdOf(row.router), row]))
     this.#healthOf = healthOf
     this.#hasRoutes = stats?.Routes !== undefined
     this.#services = new Map(stats?.Services.map((it) => [it.ServiceID, it]))
@@ -70,7 +70,13 @@ export class MapFigures {
   /** Returns an entry's traffic, or for a route with a problem, its state as in the list of routes. */
   #ofEntry(entry: EntryVertex): VertexFigures {
     const traffic = this.#trafficOf(entry)
-    const health = this.#routeStates.get(entry.id)
+    const route = this.#routeRows.get(entry.id)
+    const health = route?.health
+    // The errors that visitors get from a stopped service are no outage.
+    const isIdle = health?.tone === 'idle' && route?.router.Tasks === 0 && !route.router.IsRedirect
+    const idleState = isIdle ? health : entry.idleState
+    if (idleState) return { ...plain(idleState.text), health: idleState }
+
     if (health === undefined || !isProblem(health)) return traffic
     const errorRate = this.#routes.get(entry.router?.Name ?? '')?.ErrorRate ?? 0
     return { ...traffic, health, ...(errorRate < minShownErrorRate && { text: health.text }) }

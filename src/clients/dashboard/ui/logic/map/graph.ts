@@ -3,6 +3,7 @@ import type { PortSummary, ServiceSummary } from '#model/cluster/watch.ts'
 import type { ApiWay } from '#model/responses/access.ts'
 import type { ApiServiceCall, CallReport } from '#model/responses/calls.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
+import { idleStateOf, type HealthLabel } from '../health.ts'
 import { routeLink } from '../links.ts'
 
 /** A service, a stand-alone container, or a server outside the cluster. */
@@ -33,6 +34,8 @@ export interface EntryVertex {
   readonly isGuarded: boolean
   /** The ids of the services that it asks for a login. */
   readonly logins: readonly string[]
+  /** For a port: the state of its service, if that has no tasks on purpose. */
+  readonly idleState?: HealthLabel | null
 }
 
 /** An arrow between two vertices, with the calls that it stands for. */
@@ -171,6 +174,7 @@ function entriesOf(
       ways,
       router: first.Router,
       port: first.Kind === 'published-port' ? portOf(first, service?.Ports ?? []) : undefined,
+      idleState: service && first.Router === undefined ? idleStateOf(service) : null,
       isPublic: ways.some(({ ClientKind }) => ClientKind !== 'node'),
       isGuarded: ways.every(({ Guards }) => Guards.length > 0),
       logins: routersById.get(id)?.LoginServices?.map((name) => idOf('service', name)) ?? [],

@@ -1,8 +1,16 @@
 // The state of each route, and the search of the list.
+import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { RouteStats } from '#model/stats/stats-api.ts'
-import { healthOfOutliers, healthOfServing, isProblem, type HealthLabel } from '../health.ts'
+import {
+  healthOfOutliers,
+  healthOfServing,
+  idleStateOf,
+  isProblem,
+  type HealthLabel,
+} from '../health.ts'
 import { slowMs } from '../latency.ts'
+import { withoutCredentials } from '../location.ts'
 
 /** A router with its traffic and its state. */
 export interface RouteRow {
@@ -17,12 +25,12 @@ export interface RouteRow {
  * Returns the state of a route as `route ls` names it, or the problem of an active route.
  * It is green only if its recent clients were served.
  *
- * @param isAsleep - Its service has no tasks until a request wakes it.
+ * @param idleState - The state of its targets, if they have no tasks on purpose.
  */
 export function healthOfRoute(
   router: ApiRouter,
   traffic?: RouteStats,
-  isAsleep = false,
+  idleState: HealthLabel | null = null,
 ): HealthLabel {
   const { State, ShadowedBy, Targets = [], Tasks, IsRedirect } = router
   if (State === 'inactive') return { tone: 'warn', text: 'Inactive' }
@@ -30,7 +38,7 @@ export function healthOfRoute(
   if (State === 'closed') return { tone: 'bad', text: 'Closed' }
   if (ShadowedBy?.IsPartial === false) return { tone: 'warn', text: 'Shadowed' }
   if (Tasks === 0 && Targets.length > 0 && !IsRedirect) {
-    return isAsleep ? { tone: 'idle', text: 'Asleep' } : { tone: 'bad', text: 'No ready task' }
+    return idleState ?? { tone: 'bad', text: 'No ready task' }
   }
 
   const complaint = healthOfServing(traffic?.Serving) ?? healthOfOutliers(traffic?.Outliers)
@@ -38,6 +46,18 @@ export function healthOfRoute(
   if (ShadowedBy) return { tone: 'warn', text: 'Partly shadowed' }
   if ((traffic?.P95Ms ?? 0) >= slowMs) return { tone: 'warn', text: 'Slow' }
   return { tone: traffic?.Serving ? 'good' : 'idle', text: 'Active' }
+}
+
+/** Returns the state of a route's targets if all are services without tasks on purpose, or else null. */
+export function idleStateOfTargets(
+  { Targets = [] }: ApiRouter,
+  servicesByName: ReadonlyMap<string, ServiceSummary>,
+): HealthLabel | null {
+  const states = Targets.map((target) => {
+    const service = servicesByName.get(target.replace(/:\d+$/, ''))
+    return service ? idleStateOf(service) : null
+  })
+  return states.includes(null) ? null : (states[0] ?? null)
 }
 
 /** Whether anyone who reaches the edge gets through a route to its targets. */
@@ -65,9 +85,9 @@ export function matchesSearch({ name, router, health }: RouteRow, search: string
  * Without a port it means the usual entry point of its scheme, unless the scheme's own port is an entry point.
  */
 export function urlOfSearch(search: string, edge: EdgeSummary | undefined): string | null {
-  const match = /^(?:(https?):\/\/)?([\w.-]*\w|\[[\da-f:]+\])(:\d+)?([/?]\S*)?$/i.exec(
-    search.trim(),
-  )
+  // Neither the credentials nor the fragment take part in routing.
+  const [address = ''] = withoutCredentials(search.trim()).split('#')
+  const match = /^(?:(https?):\/\/)?([\w.-]*\w|\[[\da-f:]+\])(:\d+)?([/?]\S*)?$/i.exec(address)
   const [, givenScheme, host = '', givenPort, path = '/'] = match ?? []
   if (givenScheme === undefined && !host.includes('.') && host !== 'localhost') return null
 

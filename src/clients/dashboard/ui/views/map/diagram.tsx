@@ -7,11 +7,14 @@ import { outside, type MapDiagram, type MapVertex } from '../../logic/map/diagra
 import { arrowWidthOf, type MapFigures, type VertexFigures } from '../../logic/map/figures.ts'
 import { arrowIdOf, hasRefusal, type MapArrow, type WorkloadVertex } from '../../logic/map/graph.ts'
 import { layOut, nearestVertex, shapeOf, type ArrowPath } from '../../logic/map/layout.ts'
+import { Elided } from '../elements.tsx'
 
 /** A diagram shrinks to this scale to fit the page. Beyond that, it scrolls sideways. */
 const minScale = 0.75
 const scrollMargin = 8
 const maxNamedPorts = 2
+/** The characters at the end of a long name that stay visible, because many names begin alike. */
+const keptTailLength = 8
 
 const directions = new Map([
   ['ArrowLeft', { x: -1, y: 0 }],
@@ -109,7 +112,9 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
         onPointerLeave={() => setPointedId('')}
       >
         {kind === 'outside' && <MapIcon name="globe" />}
-        <b>{title}</b>{' '}
+        <b>
+          <Elided text={title} tailLength={keptTailLength} />
+        </b>{' '}
         <span class="note">
           {kind === 'entry' && vertex.isGuarded && <MapIcon name="lock" />}
           {own.text}

@@ -3,6 +3,7 @@ import type { JSX } from 'preact'
 import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { ApiServiceCall } from '#model/responses/calls.ts'
 import { countOf, formatNumber } from '../../logic/format.ts'
+import { bySeverity } from '../../logic/health.ts'
 import { mapHref, serviceHref } from '../../logic/location.ts'
 import { overviewDiagrams, selectionDiagrams, type MapDiagram } from '../../logic/map/diagrams.ts'
 import { MapFigures } from '../../logic/map/figures.ts'
@@ -13,6 +14,7 @@ import {
   type WorkloadVertex,
 } from '../../logic/map/graph.ts'
 import { usePolled, type Polled } from '../../polling.ts'
+import { useSearch } from '../../search.ts'
 import { currentHealthOf, page, services, stats } from '../../store.ts'
 import {
   Empty,
@@ -43,7 +45,7 @@ export function MapPage(): JSX.Element {
   const access = usePolled(refreshMs, 'GET /mesh/access')
   const calls = usePolled(refreshMs, 'GET /mesh/calls')
   const routers = usePolled(refreshMs, 'GET /mesh/routes')
-  const [search, setSearch] = useState('')
+  const [search, setSearch] = useSearch('map')
 
   const graph = useMemo(
     () => buildGraph(services.value, access.data?.Ways ?? [], calls.data, routers.data ?? []),
@@ -168,7 +170,9 @@ function Problems({
   const refusals = graph.calls
     .filter(hasRefusal)
     .flatMap(({ calls: [call] }) =>
-      call ? { href: mapHref(call.To), tone: 'bad', text: `${call.To} refuses ${call.From}` } : [],
+      call
+        ? { href: mapHref(call.To), tone: 'bad' as const, text: `${call.To} refuses ${call.From}` }
+        : [],
     )
   const entries = new Map([...graph.entries.values()].flat().map((it) => [it.id, it]))
   const failures = figures
@@ -179,7 +183,7 @@ function Problems({
       text: `${fullNameOf(vertex)}: ${health.text}`,
     }))
 
-  const all = [...refusals, ...failures]
+  const all = [...failures, ...refusals].sort(bySeverity)
   return (
     <div class="map-problems">
       {isIncomplete && <Status tone="warn">May be incomplete; see below</Status>}
@@ -220,7 +224,7 @@ const refusalColumns: readonly TableColumn<ApiServiceCall>[] = [
   { title: 'Refused by', cell: ({ To }) => <a href={mapHref(To)}>{To}</a> },
   { title: 'Port', cell: ({ Port, Protocol }) => `${Port}/${Protocol}` },
   { title: 'Network', class: 'wide', cell: ({ Network }) => Network },
-  { title: 'Tries', class: 'number', cell: ({ Tries }) => formatNumber(Tries) },
+  { title: 'Tries', class: 'number wide', cell: ({ Tries }) => formatNumber(Tries) },
   {
     title: 'Last',
     class: 'number',

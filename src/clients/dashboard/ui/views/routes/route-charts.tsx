@@ -4,7 +4,7 @@ import type { RouteStats } from '#model/stats/stats-api.ts'
 import { countOf, formatLatency, formatNumber, formatPercent } from '../../logic/format.ts'
 import { usePolled } from '../../polling.ts'
 import { Chart } from '../chart.tsx'
-import { Legend, Loaded } from '../elements.tsx'
+import { Loaded } from '../elements.tsx'
 
 const statusClasses = [
   { key: '2xx', name: '2xx', color: '--good' },
@@ -34,14 +34,15 @@ export function RouteCharts({
           marks: [],
         })
         const statuses = statusClasses.map(({ key, name: label, color }) => ({
-          label: `${label}: ${formatNumber(Total.Statuses[key])}`,
+          key,
+          label,
           color,
           // A class has a line only around its responses. At zero, it would cover the other lines.
           values: Statuses[key].map((rate, at, all) =>
             rate || all[at - 1] || all[at + 1] ? rate : null,
           ),
         }))
-        const median = { label: 'median', color: '--accent', values: history.P50Ms }
+        const median = { color: '--accent', values: history.P50Ms }
         const errors = `${formatNumber(Total.Errors)} of ${countOf(Total.Requests, 'request')} failed`
 
         return (
@@ -53,9 +54,13 @@ export function RouteCharts({
               color="--muted"
               minTop={1}
               lines={statuses}
-            >
-              <Legend entries={statuses} />
-            </Chart>
+              legend={(step) =>
+                statuses.map(({ key, label, color }) => ({
+                  label: `${label}: ${step === null ? formatNumber(Total.Statuses[key]) : `${formatNumber(Statuses[key][step])}/s`}`,
+                  color,
+                }))
+              }
+            />
             <Chart
               {...series('P95Ms')}
               label="p95 latency"
@@ -63,18 +68,22 @@ export function RouteCharts({
               color="--teal"
               minTop={1}
               lines={[median]}
-            >
-              <Legend entries={[{ label: 'p95', color: '--teal' }, median]} />
-            </Chart>
+              legend={(step) => [
+                { label: 'p95', color: '--teal' },
+                {
+                  ...median,
+                  label: step === null ? 'median' : `median: ${formatLatency(median.values[step])}`,
+                },
+              ]}
+            />
             <Chart
               {...series('ErrorRate')}
               label="Error rate"
               format={formatPercent}
               color="--bad"
               minTop={0.01}
-            >
-              <Legend entries={[{ label: errors, color: '--bad' }]} />
-            </Chart>
+              legend={() => [{ label: errors, color: '--bad' }]}
+            />
           </div>
         )
       }}

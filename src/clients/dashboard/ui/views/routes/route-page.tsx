@@ -14,6 +14,7 @@ import {
 } from '../../logic/routes/recent-requests.ts'
 import type { RouteRow } from '../../logic/routes/route-list.ts'
 import { usePolled } from '../../polling.ts'
+import { servicesById } from '../../store.ts'
 import { Empty, Endpoint, Health, Loaded, Notice, PageHeader, WithCode } from '../elements.tsx'
 import { OutlierNotices } from '../service-problems.tsx'
 import { StatsNotice, useRouting } from '../service-table.tsx'
@@ -98,7 +99,20 @@ function ExistingRoute(props: {
       </Loaded>
       {hasRequests && <RouteCharts name={name} current={traffic} />}
       {hasRequests && <LiveRequests {...tap} />}
+      {hasRequests && <OtherRequests {...router} />}
     </>
+  )
+}
+
+/** Says where to find the requests that reach the route's service by a published port. */
+function OtherRequests({ ServiceID, ServiceName }: ApiRouter): JSX.Element | null {
+  const ports = servicesById.value.get(ServiceID)?.Ports.filter(({ Mode }) => Mode === 'http') ?? []
+  if (ports.length === 0) return null
+  return (
+    <p class="note">
+      Requests to port {ports.map(({ PublishedPort }) => PublishedPort).join(', ')} do not pass this
+      route. <code>meshctl tap {ServiceName}</code> shows them too.
+    </p>
   )
 }
 

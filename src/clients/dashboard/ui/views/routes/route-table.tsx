@@ -7,9 +7,14 @@ import { isProblem } from '../../logic/health.ts'
 import { slowMs } from '../../logic/latency.ts'
 import { routeLink } from '../../logic/links.ts'
 import { routeHref } from '../../logic/location.ts'
-import { healthOfRoute, isUnguarded, type RouteRow } from '../../logic/routes/route-list.ts'
+import {
+  healthOfRoute,
+  idleStateOfTargets,
+  isUnguarded,
+  type RouteRow,
+} from '../../logic/routes/route-list.ts'
 import { describeErrors } from '../../logic/traffic.ts'
-import { servicesById, stats } from '../../store.ts'
+import { servicesById, servicesByName, stats } from '../../store.ts'
 import { Guards, Health, Sparkline, Table, type TableColumn } from '../elements.tsx'
 import { ErrorRate, ServiceLink } from '../service-table.tsx'
 
@@ -22,15 +27,14 @@ const collator = new Intl.Collator('en', { numeric: true })
 export function currentRowsOf(routers: readonly ApiRouter[]): RouteRow[] {
   const trafficByName = new Map(stats.value?.Routes?.map((it) => [it.Name, it]))
   const rows = routers.flatMap((router) => {
-    const { Name: name, Protocol, ServiceID, IsDuplicate } = router
+    const { Name: name, Protocol, IsDuplicate } = router
     if (name === undefined || IsDuplicate) return []
     const traffic = Protocol === 'http' ? trafficByName.get(name) : undefined
-    const isAsleep = servicesById.value.get(ServiceID)?.Traffic?.IsAsleep
     return {
       name,
       router,
       traffic,
-      health: healthOfRoute(router, traffic, isAsleep),
+      health: healthOfRoute(router, traffic, idleStateOfTargets(router, servicesByName.value)),
       site: siteOf(router),
     }
   })

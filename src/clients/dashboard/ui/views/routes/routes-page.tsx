@@ -1,10 +1,9 @@
 // All routes of the edge, with a search that also explains a URL.
 import type { JSX } from 'preact'
-import { useEffect, useState } from 'preact/hooks'
+import { useState } from 'preact/hooks'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import { countOf } from '../../logic/format.ts'
 import { listLabelProblems } from '../../logic/label-problems.ts'
-import { routeSearchHref } from '../../logic/location.ts'
 import {
   isUnguarded,
   matchesSearch,
@@ -12,7 +11,7 @@ import {
   urlOfSearch,
   type RouteRow,
 } from '../../logic/routes/route-list.ts'
-import { page } from '../../store.ts'
+import { useSearch } from '../../search.ts'
 import { Choice, Empty, Loaded, PageHeader, Panel, Status, Table, WithCode } from '../elements.tsx'
 import { StatsNotice, useRouting } from '../service-table.tsx'
 import { currentRowsOf, RouterOwner, RouteTable } from './route-table.tsx'
@@ -27,13 +26,7 @@ const filters: Readonly<Record<string, (row: RouteRow) => boolean>> = {
 
 export function RoutesPage(): JSX.Element {
   const { routers, edge } = useRouting()
-  const [search, setSearch] = useState(page.value?.search ?? '')
-  useEffect(() => setSearch(page.value?.search ?? ''), [page.value])
-  const onSearch = (text: string): void => {
-    setSearch(text)
-    // The browser's Back button then returns to this search.
-    history.replaceState(null, '', routeSearchHref(text))
-  }
+  const [search, onSearch] = useSearch('routes')
 
   // A URL also selects the routes that compete for it, whatever their rules look like.
   const url = urlOfSearch(search, edge)
