@@ -1,10 +1,12 @@
 // The JSON bodies of the dashboard's requests and responses. Errors have the shape of the API's.
 import type { IncomingMessage, ServerResponse } from 'node:http'
+import { constants, gzipSync } from 'node:zlib'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import type { ErrorResponse } from '#model/responses/system.ts'
 import { ClientError } from '../../api-client/client-error.ts'
 
 const maxBodyBytes = 1024
+const minCompressedBytes = 1024
 
 /** Creates an error with which the dashboard itself refuses a request. */
 export const refusal = (status: number, code: string, what: string, why = '', hint = '') =>
@@ -29,6 +31,18 @@ export async function readFields(req: IncomingMessage): Promise<Record<string, u
   )
 }
 
+/**
+ * Sends a complete response. A large one is compressed, because a page polls the figures of all
+ * services, and may do so through `ssh -L`.
+ */
+export function sendBody(res: ServerResponse, status: number, type: string, body: Uint8Array): void {
+  const acceptsGzip = /\bgzip\b/.test(res.req.headers['accept-encoding'] ?? '')
+  const isCompressed = acceptsGzip && body.length >= minCompressedBytes
+  const sent = isCompressed ? gzipSync(body, { level: constants.Z_BEST_SPEED }) : body
+  if (isCompressed) res.setHeader('content-encoding', 'gzip')
+  res.writeHead(status, { 'content-type': type, 'content-length': sent.length }).end(sent)
+}
+
 /** Sends a complete JSON response. `replacer` is that of `JSON.stringify`. */
 export function sendValue(
   res: ServerResponse,
@@ -36,7 +50,7 @@ export function sendValue(
   value: unknown,
   replacer?: (key: string, value: unknown) => unknown,
 ): void {
-  res.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(value, replacer))
+  sendBody(res, status, 'application/json', Buffer.from(JSON.stringify(value, replacer) ?? ''))
 }
 
 /** Sends an error, or cuts off a response that has begun. */

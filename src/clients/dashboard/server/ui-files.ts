@@ -3,7 +3,7 @@ import type { ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
 import { builtDashboard } from '#platform/runtime/paths.ts'
 import type { UiBundle } from './build-ui.ts'
-import { refusal } from './messages.ts'
+import { refusal, sendBody } from './messages.ts'
 
 const contentTypes: Readonly<Record<string, string>> = {
   '.html': 'text/html; charset=utf-8',
@@ -36,7 +36,7 @@ export class UiFiles {
     if (content === undefined || type === undefined) {
       throw refusal(404, 'not-found', `page not found: ${path}`)
     }
-    res.writeHead(200, { 'content-type': type, 'content-length': content.length }).end(content)
+    sendBody(res, 200, type, content)
   }
 }
 

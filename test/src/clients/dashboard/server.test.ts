@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
+import { gunzipSync } from 'node:zlib'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
@@ -102,6 +103,21 @@ test('only the changed routes and figures travel to the dashboard, and the brows
     const { Services } = JSON.parse((await browser.call('/api/mesh/stats')).body) as ClusterStats
     assert.deepEqual(Services.map(({ Name }) => Name).sort(), ['a', 'b', 'c'])
   }
+})
+
+test('a large response is compressed for a client that accepts that', async () => {
+  await using api = await startApi()
+  await using browser = await signedIn([api])
+  for (let count = 0; count < 10; count++) {
+    const TaskTemplate = { ContainerSpec: { Image: 'img' } }
+    await api.call('POST', '/services/create', { Name: `web${count}`, TaskTemplate })
+  }
+
+  const plain = await browser.call('/api/mesh/stats')
+  const res = await browser.open('/api/mesh/stats', { headers: { 'accept-encoding': 'gzip, br' } })
+  assert.equal(plain.headers['content-encoding'], undefined)
+  assert.equal(res.headers['content-encoding'], 'gzip')
+  assert.deepEqual(JSON.parse(gunzipSync(await buffer(res)).toString()), JSON.parse(plain.body))
 })
 
 test('routes, certificates and logs are read without a quorum', async () => {
