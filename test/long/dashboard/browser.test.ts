@@ -195,8 +195,9 @@ test('the page of a broken service opens with the cause', async () => {
 
 test('idle services do not hide an outage, and a link lists the services to check', async () => {
   const names = Array.from({ length: 7 }, (_, at) => `a${at}`)
-  for (const name of names)
+  for (const name of names) {
     await create(`${name} --replicas 0 --label mesh.route=${name}.test:80 meshd/whoami`)
+  }
   await showPage(page, '#/routes', 'Routes')
   await page.getByRole('row', { name: /^a6.test.*Scaled to 0/ }).waitFor()
   await showPage(page, '#/', 'Cluster')

@@ -16,6 +16,14 @@ import { skip, soon, startCluster, taskOn } from '../networks/mixed-cluster.ts'
 /** The memory that the service `hog` fills, in MiB. */
 const hogMebibytes = 200
 
+const on = (node: string): string => `--constraint node.hostname==${node}`
+const inStack = (stack: string): string =>
+  `--network proxy --label com.docker.stack.namespace=${stack}`
+
+const figureIn = (text: string | null): number =>
+  Number(/: ([\d.]+) (?:MiB|CPUs)/.exec(text ?? '')?.[1])
+const isFilled = (text: string | null): boolean => Math.abs(figureIn(text) - hogMebibytes) < 10
+
 test('the dashboard on real engines', { skip }, async (t) => {
   await using scope = new AsyncDisposableStack()
   const { manager, engines } = await startCluster(scope, 'dashboard')
@@ -26,9 +34,6 @@ test('the dashboard on real engines', { skip }, async (t) => {
       `service create -d --no-resolve-image --init --update-monitor 1s --name ${flags} busybox sh -c`,
       script,
     )
-  const on = (node: string): string => `--constraint node.hostname==${node}`
-  const inStack = (stack: string): string =>
-    `--network proxy --label com.docker.stack.namespace=${stack}`
 
   await ctl('network create --subnet 10.81.0.0/24 proxy')
   await create(`shop_db ${inStack('shop')} ${on('n2')}`, 'exec nc -ll -p 5432 -e echo row')
@@ -101,9 +106,6 @@ test('the dashboard on real engines', { skip }, async (t) => {
     const chart = (label: string) => page.locator('.chart', { hasText: label })
     const legendOf = (label: string) =>
       chart(label).locator('.chart-legend span', { hasText: 'hog:' })
-    const figureIn = (text: string | null): number =>
-      Number(/: ([\d.]+) (?:MiB|CPUs)/.exec(text ?? '')?.[1])
-    const isFilled = (text: string | null): boolean => Math.abs(figureIn(text) - hogMebibytes) < 10
 
     // A node takes a sample each minute, and a use of CPU needs two.
     await eventually(

@@ -35,7 +35,12 @@ export async function readFields(req: IncomingMessage): Promise<Record<string, u
  * Sends a complete response. A large one is compressed, because a page polls the figures of all
  * services, and may do so through `ssh -L`.
  */
-export function sendBody(res: ServerResponse, status: number, type: string, body: Uint8Array): void {
+export function sendBody(
+  res: ServerResponse,
+  status: number,
+  type: string,
+  body: Uint8Array,
+): void {
   const acceptsGzip = /\bgzip\b/.test(res.req.headers['accept-encoding'] ?? '')
   const isCompressed = acceptsGzip && body.length >= minCompressedBytes
   const sent = isCompressed ? gzipSync(body, { level: constants.Z_BEST_SPEED }) : body

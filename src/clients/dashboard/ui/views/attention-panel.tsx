@@ -7,7 +7,7 @@ import { currentCalls } from '../logic/map/graph.ts'
 import { usePolled } from '../polling.ts'
 import { currentHealthOf, services } from '../store.ts'
 import { Health, Panel, Table } from './elements.tsx'
-import { causeOfState, currentRowsOf, siteOf } from './routes/route-table.tsx'
+import { causeOfState, currentRowsOf, RouterOwner, siteOf } from './routes/route-table.tsx'
 
 /** Long, because every node reads its calls from the kernel for a request. */
 const callsRefreshMs = 30_000
@@ -29,7 +29,7 @@ export function AttentionPanel({ routers }: { routers: readonly ApiRouter[] }): 
     key: routeHref(row.name, row.router.Protocol),
     link: <a href={routeHref(row.name, row.router.Protocol)}>{siteOf(row.router)}</a>,
     health: row.health,
-    cause: causeOfState(row),
+    cause: causeOfState(row) ?? <RouterOwner {...row.router} />,
   }))
 
   // A service needs no row of its own if one of its routes is as bad.

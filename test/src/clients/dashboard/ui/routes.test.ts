@@ -38,17 +38,18 @@ test('a route is green only while it has a task and serves its clients', () => {
   assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served).text, 'No ready task')
 })
 
+const stateOf = (...targets: Partial<ServiceSummary>[]): string => {
+  const wanted = { Mode: 'replicated', DesiredTasks: 1 }
+  const byName = new Map(
+    targets.map((it, at) => [`s${at}`, { ...wanted, ...it } as ServiceSummary]),
+  )
+  const empty = { ...router, Tasks: 0, Targets: [...byName.keys()].map((name) => `${name}:80`) }
+  const failing = { Serving: 'failing' } as RouteStats
+  const { tone, text } = healthOfRoute(empty, failing, idleStateOfTargets(empty, byName))
+  return `${tone} ${text}`
+}
+
 test('a route without tasks is red unless all its targets are off on purpose', () => {
-  const stateOf = (...targets: Partial<ServiceSummary>[]): string => {
-    const wanted = { Mode: 'replicated', DesiredTasks: 1 }
-    const byName = new Map(
-      targets.map((it, at) => [`s${at}`, { ...wanted, ...it } as ServiceSummary]),
-    )
-    const empty = { ...router, Tasks: 0, Targets: [...byName.keys()].map((name) => `${name}:80`) }
-    const failing = { Serving: 'failing' } as RouteStats
-    const { tone, text } = healthOfRoute(empty, failing, idleStateOfTargets(empty, byName))
-    return `${tone} ${text}`
-  }
   assert.equal(stateOf({ IsStopped: true }), 'idle Stopped')
   assert.equal(stateOf({ Traffic: { IsAsleep: true } }), 'idle Asleep')
   assert.equal(stateOf({ DesiredTasks: 0 }), 'idle Scaled to 0')

@@ -26,9 +26,10 @@ test('a young history fills its chart', () => {
   assert.deepEqual(lengths, [6, 20, 288])
 })
 
+const colorsOf = (figure: 'Cpus' | 'MemoryBytes') =>
+  usageLinesOf(usageAfter(2), figure).users.map(({ label, color }) => `${label} ${color}`)
+
 test('a service has one colour, whatever its rank', () => {
-  const colorsOf = (figure: 'Cpus' | 'MemoryBytes') =>
-    usageLinesOf(usageAfter(2), figure).users.map(({ label, color }) => `${label} ${color}`)
   assert.deepEqual(colorsOf('Cpus'), ['web --violet', 'db --teal'])
   assert.deepEqual(colorsOf('MemoryBytes'), ['db --teal', 'web --violet'])
 })
