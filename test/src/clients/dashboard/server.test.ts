@@ -106,7 +106,7 @@ test('only the changed routes and figures travel to the dashboard, and the brows
 })
 
 test('a large response is compressed for a client that accepts that', async () => {
-  await using api = await startApi()
+  await using api = await startManager('n1')
   await using browser = await signedIn([api])
   for (let count = 0; count < 10; count++) {
     const TaskTemplate = { ContainerSpec: { Image: 'img' } }
