@@ -24,7 +24,7 @@ export const pruningTests = (root: string, parts: TreeParts): string[] =>
   parts.flatMap((part) => ['-path', literalPattern(join(root, part)), '-prune', '-o'])
 
 /** find's tests that keep `-delete`, which cannot prune, from the parts and from the folders above them. */
-export const sparingTests = (root: string, parts: TreeParts): string[] =>
+export const sparingTests = (root: string, parts: TreeParts = []): string[] =>
   parts.flatMap((part) => {
     const kept = pathsDownTo(`/${part}`).map((path) => literalPattern(join(root, path)))
     return [...kept, `${kept.at(-1)}/*`].flatMap((pattern) => ['!', '-path', pattern])

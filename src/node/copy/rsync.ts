@@ -78,6 +78,12 @@ const labelFilters = ['--filter=-x security.selinux', '--filter=-x system.*']
 
 const hasList = (pass: CopyPass): boolean => pass === 'changed' || pass === 'changed-sparse'
 
+const partFlags = (pass: CopyPass, { excluded = [], spared = [] }: PassOptions): string[] => [
+  ...excludingFilters(excluded),
+  ...(excluded.length > 0 && !hasList(pass) ? ['--delete-excluded'] : []),
+  ...sparingFilters(spared),
+]
+
 /**
  * Runs one pass into the folder `to`, which also gets the owner and mode of the source's top directory.
  *
@@ -90,12 +96,11 @@ export async function runPass(
   options: PassOptions,
 ): Promise<void> {
   const { signal, onProgress, isLive = pass === 'pre-copy', isResumed = false, linkTo } = options
-  const { excluded = [], spared = [] } = options
 
   // `--inplace` would write through a hard link that the source has split since.
   if ((hasList(pass) || isResumed) && linkTo === undefined) {
     const job = { access: 'change', write: [to] } as const
-    const tests = ['!', '-type', 'd', '-links', '+1', ...sparingTests(to, spared)]
+    const tests = ['!', '-type', 'd', '-links', '+1', ...sparingTests(to, options.spared)]
     await runCopyProgram('find', [`${to}/`, ...tests, '-delete'], { signal, job })
   }
 
@@ -113,9 +118,7 @@ export async function runPass(
     ...fidelityFlags,
     ...sharedFlags[pass],
     hasList(pass) ? `--files-from=${isRemote ? ':list' : source.listPath}` : '--delete',
-    ...excludingFilters(excluded),
-    ...(excluded.length > 0 && !hasList(pass) ? ['--delete-excluded'] : []),
-    ...sparingFilters(spared),
+    ...partFlags(pass, options),
     // Without root, rsync would otherwise drop owners and devices in silence.
     '--super',
     // Compares nanoseconds, and replaces a directory that has become a file.

@@ -41,7 +41,8 @@ test('a copy has the origin of its source', async () => {
   const content = { digest: 'a', files: 1, bytes: 1 }
   const origin = { imageId: 'sha256:1', reference: 'app:1', content }
   await writeOrigin(from, origin)
-  using _copy = await preCopy(from, to, { clock: systemClock, signal })
+  using copy = await preCopy(from, to, { clock: systemClock, signal })
+  await copy.finish(signal)
   assert.deepEqual(await readOrigin(to), origin)
 })
 

@@ -117,13 +117,14 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
 }
 
+const isBusy = ({ Run, Restore, Requested, Interruptions }: BackupRepository): boolean =>
+  (Run ?? Restore ?? Requested ?? Interruptions) !== undefined
+
 /**
  * Returns until when `planBackups` stays without a result, if it has none now and the catalog does not
  * change. That is `nowMs` while any run is under way or is to be repeated.
  */
 export function idleUntilMs(catalog: CatalogReader, nowMs: number): number {
-  const isBusy = ({ Run, Restore, Requested, Interruptions }: BackupRepository): boolean =>
-    (Run ?? Restore ?? Requested ?? Interruptions) !== undefined
   if (repositoriesOf(catalog).some(isBusy)) return nowMs
 
   return backupSubjectsOf(catalog)

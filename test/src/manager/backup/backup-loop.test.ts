@@ -60,7 +60,8 @@ test('an idle leader plans rarely, and still starts a backup on time', async () 
     plans++
     return 'p'
   }
-  using _loop = lead(cluster, clock, derivePassword)
+  using scope = new DisposableStack()
+  scope.use(lead(cluster, clock, derivePassword))
   await clock.run(33 * minuteMs - 1000)
   assert.deepEqual([cluster.running, plans < 10], [[], true])
   await clock.run(4000)

@@ -46,14 +46,15 @@ function setVersion(cluster: HomeCluster, node: string, MeshVersion: string): vo
   cluster.converge()
 }
 
+const partsOf = ({ view }: HomeCluster) => {
+  const { ExcludedParts, FormerlyExcludedParts } = volumesOf(view.catalog)[0]?.body ?? {}
+  return [ExcludedParts, FormerlyExcludedParts]
+}
+
 describe('mesh.backup.exclude within a kept folder', () => {
   const label = 'mesh.backup.exclude'
   const outer = bind('/srv/db')
   const films = bind('/srv/db/films', { Target: '/films' })
-  const partsOf = ({ view }: HomeCluster) => {
-    const { ExcludedParts, FormerlyExcludedParts } = volumesOf(view.catalog)[0]?.body ?? {}
-    return [ExcludedParts, FormerlyExcludedParts]
-  }
 
   test('names an inner mount and a path in a mount, and remembers them after the label is gone', () => {
     const mounts = [outer, films, bind('/mnt/music', { Target: '/data/music' })]
