@@ -11,6 +11,9 @@ const databaseImage =
 /** Where those servers keep their files, also in an image that is built from theirs. */
 const databaseFolders = ['/var/lib/postgresql', '/var/lib/mysql']
 
+const isDatabaseFolder = ({ target }: ClassifiedMount): boolean =>
+  databaseFolders.some((folder) => containsPath(folder, target))
+
 /** Images of servers that only answer their clients, from memory. */
 const cacheImage = /(?:^|[/_-])(?:redis|valkey|memcached)$/
 
@@ -22,8 +25,5 @@ export function isPassive(image: string, mounts: readonly ClassifiedMount[]): bo
   const repository = repositoryOf(image)
   const data = mounts.filter(writesData)
   if (data.length === 0) return cacheImage.test(repository)
-
-  const isDatabaseFolder = ({ target }: ClassifiedMount): boolean =>
-    databaseFolders.some((folder) => containsPath(folder, target))
   return databaseImage.test(repository) || data.every(isDatabaseFolder)
 }

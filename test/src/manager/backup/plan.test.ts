@@ -83,21 +83,21 @@ test('a backup records the image that ran when it began, and whether somebody as
   }
 })
 
-describe('the restore point of a deploy', () => {
-  /** Stores a restore point of `db`, which ran the image `former` then. */
-  function finishRestorePoint(cluster: BackupCluster, more: Partial<RestorePoint> = {}): void {
-    const { id, body } = serviceByName(cluster.catalog, 'db') ?? assert.fail()
-    const point: RestorePoint = {
-      ...{ Id: 'point', Deploy: 0, Index: 0, Omitted: [], Phase: 'ready', Step: 4, StepAtMs: 0 },
-      Specs: { [id]: { ...body.Spec, TaskTemplate: { ContainerSpec: { Image: 'former' } } } },
-      Volumes: [{ ID: 'data', Name: 'data', Home: cluster.node(1), Epoch: 1 }],
-      FinishedAtMs: cluster.nowMs,
-      ...more,
-    }
-    cluster.put(restorePointKind, id, point)
-    cluster.settle(minute)
+/** Stores a restore point of `db`, which ran the image `former` then. */
+function finishRestorePoint(cluster: BackupCluster, more: Partial<RestorePoint> = {}): void {
+  const { id, body } = serviceByName(cluster.catalog, 'db') ?? assert.fail()
+  const point: RestorePoint = {
+    ...{ Id: 'point', Deploy: 0, Index: 0, Omitted: [], Phase: 'ready', Step: 4, StepAtMs: 0 },
+    Specs: { [id]: { ...body.Spec, TaskTemplate: { ContainerSpec: { Image: 'former' } } } },
+    Volumes: [{ ID: 'data', Name: 'data', Home: cluster.node(1), Epoch: 1 }],
+    FinishedAtMs: cluster.nowMs,
+    ...more,
   }
+  cluster.put(restorePointKind, id, point)
+  cluster.settle(minute)
+}
 
+describe('the restore point of a deploy', () => {
   test('is stored once, with its own time and images, when no undo is possible any more', () => {
     const cluster = backedUp()
     const { NextAtMs } = cluster.repository('data')
