@@ -67,14 +67,26 @@ export function readEnvFiles(
     diagnostics,
     isSwarmCompatible: false,
   }
+  const paths = envFiles?.map((file) => resolvePath(file, cwd)) ?? defaultEnvFiles(cwd, readFile)
+  const read = (path: string): string => readTextFile(readFile, path, wholeFile(path))
+  return diagnostics.attempt(() => variablesOf(paths, read, scope)) ?? new Map()
+}
+
+/** Returns the path of `.env`, if the folder has one. */
+const defaultEnvFiles = (
+  folder: Pick<FileScope, 'directory' | 'home'>,
+  readFile: ReadFile,
+): string[] => [resolvePath('.env', folder)].filter((path) => readFile(path) !== noSuchFile)
+
+/** Reads env files in order. A later file sees and replaces the variables of an earlier one. */
+function variablesOf(
+  paths: readonly string[],
+  read: (path: string) => string,
+  scope: Parameters<typeof readEnvFile>[1],
+): Map<string, string> {
   const variables = new Map<string, string>()
-  for (const path of (envFiles ?? ['.env']).map((file) => resolvePath(file, cwd))) {
-    if (envFiles === undefined && readFile(path) === noSuchFile) continue
-    diagnostics.attempt(() => {
-      const text = readTextFile(readFile, path, wholeFile(path))
-      readEnvFile({ path, text, syntax: 'compose' }, scope, variables)
-    })
-  }
+  for (const path of paths)
+    readEnvFile({ path, text: read(path), syntax: 'compose' }, scope, variables)
   return variables
 }
 
@@ -169,11 +181,8 @@ class ProjectLoader {
     scope: FileScope,
     at: SourcePosition | null,
   ): VariableLookup {
-    const variables = new Map<string, string>()
-    for (const path of files ?? [resolvePath('.env', scope)]) {
-      if (files === undefined && this.#options.readFile(path) === noSuchFile) continue
-      readEnvFile({ path, text: this.#read(path, at), syntax: 'compose' }, scope, variables)
-    }
+    const paths = files ?? defaultEnvFiles(scope, this.#options.readFile)
+    const variables = variablesOf(paths, (path) => this.#read(path, at), scope)
     return (name) => scope.lookup(name) ?? variables.get(name)
   }
 

@@ -62,6 +62,13 @@ describe('YAML', () => {
     assertMessages(loaded.warnings(), /^1\.yml:2: .*cpu_shares: ignored/)
   })
 
+  test('an alias means the last anchor of its name above it, also inside another alias', () => {
+    const anchors = 'x-1: &user one\nx-2: &base {image: a, user: *user}\nx-3: &user two'
+    const services = '  a: *base\n  b: {image: b, user: *user}'
+    const { a, b } = load(`${anchors}\nservices:\n${services}`).printed()['services'] ?? {}
+    assert.deepEqual([a?.['user'], b?.['user']], ['one', 'two'])
+  })
+
   test('rejects two merge keys, an anchor that contains itself, and broken syntax', () => {
     assertMessages(
       read('<<: {}\n<<: {}').errors(),
