@@ -51,6 +51,7 @@ import { listImages, readExposedPorts, removeImage } from './images/images.ts'
 import { pushImage, uploadBlob, validatePush } from './images/push.ts'
 import { serviceLogs, taskLogs } from './logs/logs.ts'
 import { nodeLogs } from './logs/node-logs.ts'
+import { reportRemovedTasks } from './logs/removed-tasks.ts'
 import { listIngress, reportIngress } from './metrics/ingress-status.ts'
 import { getMetrics } from './metrics/metrics.ts'
 import { listNodeLinks, reportLinks } from './stats/links.ts'
@@ -181,6 +182,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/networks/{}/isolation': ['deployer', 'audit', isolateNetwork],
   'GET /mesh/running-task/{}': ['deployer', 'no-audit', findRunningTask],
   'GET /mesh/logs': ['admin', 'no-audit', nodeLogs],
+  'GET /mesh/logs/removed': ['admin', 'no-audit', reportRemovedTasks],
   'GET /mesh/access': ['reader', 'no-audit', listAccess],
   'POST /mesh/access/validate': ['deployer', 'no-audit', previewAccess],
   'GET /mesh/edge': ['reader', 'no-audit', inspectEdge],

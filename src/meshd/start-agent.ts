@@ -3,6 +3,7 @@ import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { Agent } from '#node/agent/agent.ts'
 import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
+import { KeptLogs } from '#node/agent/kept-logs.ts'
 import { kernelOomCounters } from '#node/agent/oom-counters.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { probe, probeWithRequest } from '#node/agent/port-probe.ts'
@@ -81,8 +82,9 @@ export interface StartAgentOptions {
 
 /** A started agent with its container engine. Disposal stops both. */
 export interface RunningAgent extends AsyncDisposable {
-  /** Reads the output of one of this node's tasks from the container engine. */
+  /** Reads the output of one of this node's tasks, also after its container is gone. */
   readonly taskLogs: ContainerEngine['logs']
+  readonly keptLogs: KeptLogs
   readonly taskAccess: NonNullable<ContainerEngine['access']>
   readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
   /** The engine's volumes. Undefined with the `process` runtime. */
@@ -143,6 +145,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       log: options.log.child('volumes'),
     })
 
+  const { dataDir } = options.config
+  const keptLogs = new KeptLogs({ dataDir, engine, clock, log: options.log.child('agent') })
   const agent = new Agent(
     {
       cluster: node.clusterId,
@@ -171,6 +175,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
         probeWithRequest(address, request, signal, overlays?.gatewayFor(address)),
       overlays,
       volumes,
+      keepLog: (task) => keptLogs.keep(task),
     },
   )
   await agent.start()
@@ -240,7 +245,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     volumes: engine.volumes,
     pulls: pulled,
     cleanup: diskKeeper,
-    taskLogs: (task, query, signal) => engine.logs(task, query, signal),
+    taskLogs: (task, query, signal) => keptLogs.read(task, query, signal),
+    keptLogs,
     taskAccess: (task) => engine.access(task),
     exposedPorts: (image, pull) => engine.exposedPorts?.(image, pull) ?? Promise.resolve([]),
     refreshVolume: (volume) => volumes?.refresh(volume),
@@ -251,6 +257,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
     async retire() {
       await Promise.all([agent.retire(), aliases?.keeper.leave(), calls.leave()])
+      await keptLogs.clear()
     },
     async [Symbol.asyncDispose]() {
       diskKeeper[Symbol.dispose]()
@@ -266,6 +273,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
       await agent.stop()
       await calls[Symbol.asyncDispose]()
       await engine.close()
+      await keptLogs[Symbol.asyncDispose]()
       await diskMonitor[Symbol.asyncDispose]()
     },
   }

@@ -152,6 +152,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
     .optional(),
   cleanupError: text.optional(),
   snapshotError: text.optional(),
+  keptLogError: text.optional(),
   hasFileWatcher: z.boolean().optional(),
   pausedMs: figureSchema,
   unmeasured: z.array(text).max(32),
@@ -299,8 +300,8 @@ async function observe(
     observeRaft(parts, appliedIndex),
     probePrograms(programs),
   ])
-  const { cleanup, snapshots } = context.deps
-  const [cleanupError, snapshotError] = [cleanup, snapshots].map((part) =>
+  const { cleanup, snapshots, keptLogs } = context.deps
+  const [cleanupError, snapshotError, keptLogError] = [cleanup, snapshots, keptLogs].map((part) =>
     part.error?.slice(0, 1024),
   )
   const observation = {
@@ -310,6 +311,7 @@ async function observe(
     standalone: context.engine?.relay?.observation,
     cleanupError,
     snapshotError,
+    keptLogError,
     hasFileWatcher: hasFileWatcher(context),
     failing: failingControllers(),
     pausedMs: Math.round(context.deps.eventLoopDelayMs(parts.clock.monotonicMs() - sinceMs)),

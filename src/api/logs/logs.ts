@@ -21,6 +21,7 @@ import { parseLogQuery } from './log-query.ts'
 import type { TaskLine } from './log-source.ts'
 import { maxTasksPerRequest } from './node-logs.ts'
 import { RemoteLog } from './remote-log.ts'
+import { findRemovedTasks, type LocatedTask } from './removed-tasks.ts'
 
 /**
  * The time that a line waits for older ones. It exceeds the window that each node applies itself.
@@ -29,12 +30,13 @@ const reorderWindowMs = 250
 /** Tasks that start within this time are requested together. */
 const batchDelayMs = 50
 
-/** `GET /services/{id}/logs`. With `follow`, tasks that start later are included. */
+/** `GET /services/{id}/logs`. It includes removed tasks, and with `follow` those that start later. */
 export const serviceLogs: ApiHandler<'GET /services/{}/logs'> = async (context, request) => {
   const query = parseLogQuery(request.query)
   const { id, body } = findRequestedService(await context.requestedView(request), request)
   await streamLogs(context, request, {
     query,
+    removed: await findRemovedTasks(context, id, query),
     isRaw: hasTerminal(body.Spec.TaskTemplate),
     // The output on a removed node can never be read again.
     tasks: ({ catalog }) =>
@@ -77,6 +79,7 @@ interface LogSelection {
    */
   readonly isRaw: boolean
   readonly mask?: OutputMask | undefined
+  readonly removed?: readonly LocatedTask[]
   readonly tasks: (view: ClusterView) => readonly TaskView[]
   /** Whether more tasks can still appear. */
   readonly isActive: (view: ClusterView) => boolean
@@ -129,6 +132,7 @@ class LogReader {
   async *lines(): AsyncGenerator<TaskLine> {
     const { query } = this.#selection
     this.#addNewTasks(query)
+    this.#addTasks(this.#selection.removed ?? [], { ...query, follow: false })
     if (!query.follow) this.#merge.complete()
     const end = query.follow ? this.#watch() : () => {}
     try {
@@ -170,14 +174,21 @@ class LogReader {
 
   #addNewTasks(query: LogQuery): void {
     const view = this.#deps.view()
+    const started = this.#selection.tasks(view).flatMap((task) => {
+      const { id, serviceId, slot, node } = task
+      return node !== null && mayHaveOutput(task, view) ? { id, serviceId, slot, node } : []
+    })
+    this.#addTasks(started, query)
+  }
+
+  #addTasks(tasks: readonly LocatedTask[], query: LogQuery): void {
     const byNode = new Map<NodeId, string[]>()
-    for (const task of this.#selection.tasks(view)) {
+    for (const task of tasks) {
       if (this.#taskDetails.has(task.id)) continue
-      if (task.node === null || !mayHaveOutput(task, view)) continue
-      this.#taskDetails.set(task.id, formatDetails(task, task.node))
+      this.#taskDetails.set(task.id, formatDetails(task))
       byNode.set(task.node, [...(byNode.get(task.node) ?? []), task.id])
     }
-    for (const [node, tasks] of byNode) this.#read(node, tasks, query)
+    for (const [node, ids] of byNode) this.#read(node, ids, query)
   }
 
   #read(node: NodeId, tasks: readonly string[], query: LogQuery): void {
@@ -204,7 +215,7 @@ function mayHaveOutput(task: TaskView, { observed }: ClusterView): boolean {
   return compareTaskStates(state, 'starting') >= 0
 }
 
-const formatDetails = (task: TaskView, node: NodeId): string =>
-  Object.entries({ node, service: task.serviceId, task: task.id })
+const formatDetails = ({ node, serviceId: service, id: task }: LocatedTask): string =>
+  Object.entries({ node, service, task })
     .map(([kind, id]) => `com.docker.swarm.${kind}.id=${encodeURIComponent(id)}`)
     .join(',')

@@ -63,7 +63,7 @@ export class RemoteLog {
     }
   }
 
-  /** Whether any of the tasks is still in the catalog. A log can exist only while its task does. */
+  /** Whether any of the tasks is still in the catalog. Otherwise no further line can come. */
   #hasTasks(): boolean {
     const { catalog } = this.#deps.view()
     return this.#options.tasks.some((task) => catalog.get('task', task) !== undefined)

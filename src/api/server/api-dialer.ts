@@ -184,6 +184,7 @@ export type NodeRequestKind =
   | '/mesh/import/self'
   | '/mesh/ingress/self'
   | '/mesh/logs'
+  | '/mesh/logs/removed'
   | '/mesh/programs/self'
   | '/mesh/prune/self'
   | '/mesh/settings/self'

@@ -32,6 +32,7 @@ import {
 import { sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { renderTask } from './render-service.ts'
+import { describeRemovedTask } from '../logs/removed-tasks.ts'
 
 const filterKeys = [
   'id',
@@ -82,7 +83,11 @@ function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stor
 
 export const inspectTask: ApiHandler<'GET /tasks/{}'> = async (context, request) => {
   const view = await context.linearizableView()
-  const task = findTask(view, request.reference, visibleTo(view.catalog, request.caller))
+  const { reference } = request
+  const isVisible = visibleTo(view.catalog, request.caller)
+  const isStored = view.catalog.get('task', reference) !== undefined
+  const removed = isStored ? undefined : describeRemovedTask(context, reference, isVisible)
+  const task = removed ?? findTask(view, reference, isVisible)
   sendJson(request, 200, renderTask(task, view))
 }
 

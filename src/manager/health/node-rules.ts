@@ -224,7 +224,7 @@ function pressureProblems({ name, diskFault, diskPressure, result }: ExaminedNod
 
 /** Reports the failures of a node's background work on its disks. */
 function* storageProblems({ observation, diskFault }: ObservedNode): Generator<Finding> {
-  const { cleanupError, snapshotError, disks } = observation
+  const { cleanupError, snapshotError, keptLogError, disks } = observation
   // They follow from an unusable disk, which has its own finding.
   if (diskFault !== undefined || disks.some(isOwnDiskFull)) return
   if (cleanupError !== undefined) {
@@ -233,6 +233,14 @@ function* storageProblems({ observation, diskFault }: ObservedNode): Generator<F
       what: 'the cleanup of unused images fails, so the disk may fill',
       why: quote(cleanupError),
       hint: 'read `journalctl -u meshd -u docker` there; `meshctl cluster prune` tries again',
+    }
+  }
+  if (keptLogError !== undefined) {
+    yield {
+      severity: 'warning',
+      what: 'it cannot keep the logs of ended tasks, so they go with their containers',
+      why: quote(keptLogError),
+      hint: 'check that meshd can write `task-logs` in its data directory',
     }
   }
   if (snapshotError !== undefined) {

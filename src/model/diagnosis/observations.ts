@@ -272,6 +272,8 @@ export interface NodeObservation {
   readonly standalone?: StandaloneObservation | undefined
   /** Why its last cleanup of unused images failed. */
   readonly cleanupError?: string | undefined
+  /** Why it cannot keep the logs of ended tasks. */
+  readonly keptLogError?: string | undefined
   /** Why a manager could not keep its latest snapshot of the cluster. */
   readonly snapshotError?: string | undefined
   /** An `edge apply --watch` sends its heartbeats to this manager. */

@@ -272,3 +272,9 @@ export interface NodePruneReport extends NodeCleanup {
   readonly NodeID: string
   readonly Name: string
 }
+
+/** A task that has left the catalog, and whose log its node keeps. */
+export interface RemovedTask {
+  readonly ID: string
+  readonly Slot: number
+}

@@ -372,7 +372,7 @@ export class Agent {
     this.#unclaimed?.clear()
   }
 
-  async #removeOrphan({ id, taskId }: ContainerSummary): Promise<void> {
+  async #removeOrphan({ id, taskId, replica }: ContainerSummary): Promise<void> {
     if (this.#removing.has(id)) return
     const { log } = this.#deps
     log.info({ task: taskId, container: id }, 'removing orphaned container')
@@ -381,6 +381,8 @@ export class Agent {
       await engine.stop(id, { signal: null, graceMs: null })
       this.#gate.forgetOrphan(taskId)
       this.#checkData(({ isWaiting }) => isWaiting)
+      if (replica)
+        await this.#deps.keepLog?.({ ...replica, taskId, specVersion: 0, hasFailed: false })
       await engine.remove(id)
     })
     this.#removing.delete(id)

@@ -40,6 +40,7 @@ import type { ContainerProcess } from './container-process.ts'
 import type { ContainerRequestResult } from './container-request.ts'
 import type { DataGate } from './data-gate.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
+import type { EndedTask } from './kept-logs.ts'
 import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
 import { imageVolumePattern } from '#model/container-status.ts'
 import type { DataCheck } from './task-data.ts'
@@ -76,6 +77,8 @@ export interface TaskServices extends DriverDeps {
   ) => Promise<ReadonlyMap<number, number> | null>
   /** Finds the main process of a running container; null if it is not visible. */
   readonly findProcess?: (pid: number, containerId: string) => Promise<ContainerProcess | null>
+  /** Copies the end of a task's log, so that it outlives the container. It never rejects. */
+  readonly keepLog?: (task: EndedTask) => Promise<void>
   /** The overlay networks of this node. Absent if the engine ignores networks. */
   readonly overlays?: TaskOverlays | undefined
 }
@@ -486,6 +489,8 @@ export class TaskController {
     const { state, err } = report
     if (!isNewState) return
     if (state === 'running' && this.#overlays !== null) void this.#watchListening()
+    // A prune may remove the container long before its task leaves the history.
+    if (this.hasEnded) void this.#keepLog()
     if (this.hasEnded && this.#hasFiles) this.#deps.deleteFiles()
     this.#deps.log.info({ task: this.id, state, ...(err && { err }) }, 'task state changed')
   }
@@ -780,7 +785,16 @@ export class TaskController {
     await this.#inspect('stopped')
   }
 
+  async #keepLog(): Promise<void> {
+    if (this.#containerId === null) return
+    const { id: taskId, serviceId, slot, specVersion, body } = this.#task
+    const state = this.#record?.state ?? this.#latest.state
+    const hasFailed = state === 'failed' || (state === 'complete' && !body.JobIteration)
+    await this.#deps.keepLog?.({ taskId, serviceId, slot, specVersion, hasFailed })
+  }
+
   async #remove(containerId: string): Promise<void> {
+    await this.#keepLog()
     const result = await this.#deps.monitor.call((engine) => engine.remove(containerId))
     if (result.kind === 'done') this.#step({ kind: 'removed' })
     else await this.#retry(result.reason)

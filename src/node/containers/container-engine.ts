@@ -202,6 +202,8 @@ export interface ContainerSummary {
   readonly revision: string
   /** Only in a listing, and only while it runs: the volumes and paths that it mounts writable. */
   readonly writesTo?: readonly string[]
+  /** Only in a listing: the service and the slot of its task, which may have left the catalog. */
+  readonly replica?: { readonly serviceId: string; readonly slot: number }
 }
 
 /** A container as an inspection shows it. */

@@ -334,6 +334,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/links/self': { response: LinkReport }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object
+  'GET /mesh/logs/removed': { query: requests.LogOptions & { service: string }; response: readonly extensions.RemovedTask[] }
   'GET /mesh/programs/self': { response: ProgramProblems }
   'POST /mesh/prune/self': { query: { 'dry-run'?: Flag }; response: extensions.NodeCleanup }
   'GET /mesh/settings/self': { response: readonly GivenSetting[] }

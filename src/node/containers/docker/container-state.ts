@@ -142,9 +142,11 @@ export function summaryOf(info: ContainerInfo): ContainerSummary {
   const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(info.Status)?.[1]
   const isLive = info.State === 'running' || info.State === 'paused'
   const written = (isLive ? (info.Mounts ?? []) : []).filter(({ RW }) => RW)
+  const serviceId = info.Labels['com.docker.swarm.service.id']
   return {
     id: info.Id,
     taskId: info.Labels['mesh.task'] ?? '',
+    ...(serviceId && { replica: { serviceId, slot: Number(info.Labels['mesh.slot']) || 0 } }),
     ...(written.length > 0 && { writesTo: written.map(({ Name, Source }) => Name || Source) }),
     revision: revisionOf(info.State, health, info.NetworkSettings?.Networks),
   }

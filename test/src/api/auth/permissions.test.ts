@@ -59,6 +59,7 @@ const expected = {
     'GET /mesh/users',
     'GET /mesh/audit',
     'GET /mesh/logs',
+    'GET /mesh/logs/removed',
     'GET /mesh/import',
     'GET /mesh/import/self',
     'GET /mesh/import/probe',

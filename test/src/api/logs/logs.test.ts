@@ -9,6 +9,7 @@ import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { webSpec } from '../service-spec.ts'
+import type { KeptLog } from '#model/disk/log-retention.ts'
 
 const at = (second: number): string =>
   `2026-01-01T00:00:${String(second).padStart(2, '0')}.000000000Z`
@@ -26,6 +27,14 @@ class FakeLogs {
   readonly #waiting = new Set<() => void>()
   readonly ended = new Set<string>()
   readonly queries: { task: string; query: LogQuery }[] = []
+
+  /** The removed tasks of n2, the newest first. */
+  readonly removed: KeptLog[] = []
+  readonly kept: ApiDeps['keptLogs'] = {
+    error: null,
+    list: async (id) => this.removed.filter(({ serviceId }) => serviceId === id),
+    readCopy: async (task, { tail }) => this.#lines.get(task)?.slice(-(tail ?? Infinity)) ?? [],
+  }
 
   print(task: string, ...lines: LogLine[]): void {
     this.#lines.set(task, [...(this.#lines.get(task) ?? []), ...lines])
@@ -67,19 +76,24 @@ async function startCluster(overrides: Partial<ApiDeps> = {}): Promise<LogCluste
   const agent = new Agent()
   const nowhere = new Agent()
   let second: ApiServer | null = null
-  const api = await startApi({
+  const dial: ApiDeps['dialApi'] = (node) =>
+    node === api.mesh.nodeIds[1]
+      ? {
+          target: `http://n2`,
+          agent: Object.assign(agent, { options: { socketPath: second?.socketPath } }),
+        }
+      : { target: 'http://127.0.0.1:9', agent: nowhere }
+  const api: ApiServer = await startApi({
     taskLogs: logs.read,
-    dialStream: (node) =>
-      node === api.mesh.nodeIds[1]
-        ? {
-            target: `http://n2`,
-            agent: Object.assign(agent, { options: { socketPath: second?.socketPath } }),
-          }
-        : { target: 'http://127.0.0.1:9', agent: nowhere },
+    dialStream: dial,
+    dialApi: dial,
     ...overrides,
   })
   const caller = { kind: 'peer', node: api.mesh.self } as const
-  second = await startApi({ view: api.mesh.view, taskLogs: logs.read }, { caller })
+  second = await startApi(
+    { view: api.mesh.view, taskLogs: logs.read, keptLogs: logs.kept },
+    { caller },
+  )
   const spec = { ...webSpec, Mode: { Replicated: { Replicas: 3 } } }
   await api.call('POST', '/services/create', spec)
   const tasks = api.mesh.view().catalog.list('task')
@@ -295,4 +309,28 @@ test('meshctl ends a line without a newline, and the tasks of a removed node are
   const { out, err } = await meshctl(api.socketPath, ['service', 'logs', 'web'])
   assert.match(out, /^web\.1.*\| prompt> \nweb\.2.*\| next\n$/)
   assert.equal(err, '')
+})
+
+test("a service's log has its removed tasks, which a later service of that name does not get", async () => {
+  await using cluster = await startCluster()
+  const { api, logs, tasks } = cluster
+  const serviceId = api.mesh.view().catalog.list('service')[0]?.id ?? ''
+  const [older = '', newer = ''] = ['a', 'b'].map((letter) => letter.repeat(25))
+  const copy = { serviceId, slot: 2, specVersion: 1, outcome: 'failed', atMs: 0, bytes: 1 } as const
+  logs.removed.push(...[tasks[1] ?? '', newer, older].map((taskId) => ({ ...copy, taskId })))
+  logs.print(older, line(1, 'the cause'))
+  logs.print(newer, line(2, 'a stale lock'))
+  logs.print(tasks[1] ?? '', line(3, 'up'))
+  const read = async (...flags: string[]) =>
+    (await meshctl(api.socketPath, ['service', 'logs', '--no-task-ids', ...flags, 'web'])).out
+
+  const lines = ['the cause', 'a stale lock', 'up'].map((text) => `web.2@n2    | ${text}\n`)
+  assert.equal(await read(), lines.join(''))
+  assert.equal(await read('--tail', '1'), lines.slice(1).join(''))
+  assert.equal((await api.call('GET', `/tasks/${older}`)).status, 200)
+
+  await api.call('DELETE', '/services/web')
+  await api.call('POST', '/services/create', webSpec)
+  assert.equal(await read(), '')
+  assert.equal((await api.call('GET', `/tasks/${older}`)).status, 404)
 })

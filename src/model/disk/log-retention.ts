@@ -1,0 +1,58 @@
+// Which logs of ended tasks a node keeps.
+
+/** The end of one task's log, as a node keeps it. */
+export interface KeptLog {
+  readonly taskId: string
+  readonly serviceId: string
+  readonly slot: number
+  readonly specVersion: number
+  /** `first` is a failure that begins a series. It is the last to make room for other logs. */
+  readonly outcome: 'stopped' | 'failed' | 'first'
+  /** When the task ended, and later when it was removed. */
+  readonly atMs: number
+  readonly bytes: number
+}
+
+/** The most that is kept of one task, of one service on a node, and on a node. */
+export const keptLogLimits = {
+  task: { lines: 2000, bytes: 256 * 1024 },
+  service: { logs: 100, bytes: 16 * 1024 * 1024 },
+  node: { logs: 5000, bytes: 128 * 1024 * 1024 },
+} as const
+
+const keptMs = 7 * 24 * 3_600_000
+
+/** A failure begins a new series if the same version of its service has not failed for this long. */
+const seriesGapMs = 3_600_000
+
+/** Whether the failure of a task is the first of a series, such as a crash loop. */
+export const isFirstFailure = (
+  logs: readonly KeptLog[],
+  { serviceId, specVersion }: Pick<KeptLog, 'serviceId' | 'specVersion'>,
+  nowMs: number,
+): boolean =>
+  !logs.some(
+    (log) =>
+      log.serviceId === serviceId &&
+      log.specVersion === specVersion &&
+      log.outcome !== 'stopped' &&
+      nowMs - log.atMs < seriesGapMs,
+  )
+
+/** Lists the logs that are too old, or beyond the limit of their service or of the node. */
+export function findSurplusLogs(logs: readonly KeptLog[], nowMs: number): KeptLog[] {
+  const recent = logs.filter(({ atMs }) => nowMs - atMs < keptMs)
+  const byService = Map.groupBy(recent, ({ serviceId }) => serviceId)
+  const candidates = [...byService.values()].flatMap((own) => fitInto(own, keptLogLimits.service))
+  const kept = new Set(fitInto(candidates, keptLogLimits.node))
+  return logs.filter((log) => !kept.has(log))
+}
+
+/** Selects the first failures and then the other logs, each from the newest on, up to a limit. */
+function fitInto(logs: readonly KeptLog[], limit: { logs: number; bytes: number }): KeptLog[] {
+  const rank = ({ outcome }: KeptLog): number => (outcome === 'first' ? 0 : 1)
+  let bytes = 0
+  return logs
+    .toSorted((left, right) => rank(left) - rank(right) || right.atMs - left.atMs)
+    .filter((log, index) => (bytes += log.bytes) <= limit.bytes && index < limit.logs)
+}
