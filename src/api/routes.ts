@@ -100,6 +100,7 @@ import {
 } from './stats/stats.ts'
 import { getNodeUsage, getServiceUsage, reportUsage } from './stats/usage.ts'
 import { getInfo, getVersion, handlePing, inspectDistribution } from './system/system.ts'
+import { createOneOff } from './task-sessions/create-one-off.ts'
 import { findRunningTask } from './task-sessions/running-task.ts'
 import { isTaskSessionPath } from './task-sessions/task-sessions.ts'
 import { listDisruptions, reportDisruptions } from './traffic/disruptions.ts'
@@ -153,6 +154,7 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /services/{}/update': ['deployer', 'audit', updateService],
   'POST /services/{}/registry-auth': ['deployer', 'audit', renewRegistryAuth],
   'POST /services/{}/run': ['deployer', 'audit', runJob],
+  'POST /services/{}/one-offs': ['deployer', 'audit', createOneOff],
   'GET /services/{}/explanation': [readerOr('deployer'), 'no-audit', explainService],
   'GET /services/{}/traffic': [readerOr('deployer'), 'no-audit', inspectTraffic],
   'POST /services/{}/promote': ['deployer', 'audit', promoteCanary],

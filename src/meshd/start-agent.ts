@@ -86,6 +86,7 @@ export interface RunningAgent extends AsyncDisposable {
   readonly taskLogs: ContainerEngine['logs']
   readonly keptLogs: KeptLogs
   readonly taskAccess: NonNullable<ContainerEngine['access']>
+  readonly oneOffAccess: Agent['openOneOff']
   readonly exposedPorts: NonNullable<ContainerEngine['exposedPorts']>
   /** The engine's volumes. Undefined with the `process` runtime. */
   readonly volumes: ContainerEngine['volumes']
@@ -248,6 +249,7 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     taskLogs: (task, query, signal) => keptLogs.read(task, query, signal),
     keptLogs,
     taskAccess: (task) => engine.access(task),
+    oneOffAccess: (task, left) => agent.openOneOff(task, left),
     exposedPorts: (image, pull) => engine.exposedPorts?.(image, pull) ?? Promise.resolve([]),
     refreshVolume: (volume) => volumes?.refresh(volume),
     readCalls: () => calls.read(),

@@ -41,9 +41,10 @@ export function templateContext(
   task: TaskView,
   host: { node: string; hostname: string; platform: TemplateContext['Node']['Platform'] },
 ): TemplateContext {
-  const { serviceId: ID, serviceName: Name, body } = task
+  const { body } = task
+  const { ServiceID: ID, ServiceName: Name } = body.OneOff ?? body
   // As in Swarm, the node's id stands for the slot that the task of a global service lacks.
-  const Slot = String(visibleSlot(body) ?? host.node)
+  const Slot = String(body.OneOff?.Slot ?? visibleSlot(body) ?? host.node)
   return {
     Service: { ID, Name, Labels: body.ServiceLabels ?? {} },
     Node: { ID: host.node, Hostname: host.hostname, Platform: host.platform },

@@ -336,6 +336,20 @@ export interface Task {
   readonly PreviousCause?: TaskCause
   /** Extension: the ids of its kept volumes. It gets them with its node, which is their home. */
   readonly KeptVolumes?: readonly string[]
+  /** Extension: the task starts when a client attaches to it, and stops when that client leaves. */
+  readonly OneOff?: OneOff
+}
+
+/** What ties the job of `meshctl run` to the service whose container, data and permissions it has. */
+export interface OneOff {
+  readonly ServiceID: string
+  readonly ServiceName: string
+  /** The slot that its templates see. */
+  readonly Slot: number
+  /** The node of the service's task, which the scheduler prefers because it has the image. */
+  readonly NodeID?: string
+  /** It writes to the data of a service that does not run, so that service must wait for it. */
+  readonly IsOnlyWriter?: true
 }
 
 /** The target port of a task for one upstream of the edge, or for a port of `mesh.http`. */
@@ -441,6 +455,8 @@ export interface Service {
   readonly HeldRoutes?: Readonly<Record<string, string>>
   /** The latest run of a job. Other services have none. */
   readonly JobStatus?: JobStatus
+  /** Extension: it is the job of a `meshctl run`. */
+  readonly OneOff?: OneOff
   /** Extension, which the API omits: `meshctl swarm import` has written it. `doctor` finds unfinished moves by that. */
   readonly IsImported?: true
   /**

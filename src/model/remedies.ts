@@ -94,8 +94,6 @@ const dataHints = {
 const sessionHints = {
   runDoctor: 'run `meshctl doctor`',
   listTasks: 'see the state of the tasks with `meshctl service ps`',
-  addConsole:
-    'for one-off commands, use `meshctl exec` in a console service that runs `sleep infinity`',
   allowCommands: 'npm start -- --allow-host-commands, or meshd up --host-commands allow',
   omitTerminal: 'leave out -t',
   omitUser: 'leave out -u',

@@ -1,5 +1,10 @@
 // The `service` kind: its view, its claims and the rule for its name.
-import type { ObjectVersion, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import type {
+  ObjectVersion,
+  CatalogIndex,
+  CatalogReader,
+  StoredObject,
+} from '#mesh/catalog/types.ts'
 import { memoize, nameClaim, toJson, typedBody } from './catalog-object.ts'
 import type {
   NetworkAttachmentConfig,
@@ -205,9 +210,26 @@ const rollbackConfigOf = ({
 }: Service): UpdateConfig | undefined =>
   config?.FailureAction === 'rollback' ? { ...config, FailureAction: 'pause' } : config
 
-/** Lists all services in order of creation. */
+/** Lists the services in order of creation. One-offs are left out: no deploy, backup or alert concerns them. */
 export const servicesOf = (catalog: CatalogReader): ServiceView[] =>
-  catalog.list('service').map(serviceView)
+  catalog
+    .list('service')
+    .map(serviceView)
+    .filter(({ body }) => body.OneOff === undefined)
+
+/** Indexes one-offs by the id of their service, which may have been removed. */
+const oneOffsByService: CatalogIndex = {
+  kind: 'service',
+  keyOf: (object) => typedBody('service', object).OneOff?.ServiceID,
+}
+
+/** Lists the one-offs of a service. */
+export const oneOffsOf = (catalog: CatalogReader, serviceId: string): ServiceView[] =>
+  catalog.lookup(oneOffsByService, serviceId).map(serviceView)
+
+/** Returns the name under which a service uses volumes. A one-off uses those of its service. */
+export const dataOwnerNameOf = ({ name, body }: ServiceView): string =>
+  body.OneOff?.ServiceName ?? name
 
 /** Looks up a service by its full id. */
 export function serviceById(catalog: CatalogReader, id: string): ServiceView | undefined {

@@ -85,6 +85,7 @@ export async function startApi(
       prune: () => Promise.resolve({ Images: [], Containers: [], ReclaimedBytes: 0 }),
     },
     taskAccess: () => Promise.reject(new Error('this test has no running task')),
+    oneOffAccess: () => Promise.reject(new Error('this test has no one-off')),
     exposedPorts: () => Promise.resolve([]),
     pollTap: () => Promise.resolve(emptyTapReport()),
     readCalls: () => Promise.resolve(emptyCallRecord(Date.now())),

@@ -86,6 +86,8 @@ export interface ApiDeps extends UsageSources {
    * rejects with an `EngineFault`.
    */
   readonly taskAccess: (task: string) => Promise<TaskAccess>
+  /** Like `taskAccess`, for the one client of a one-off that has not started. The task stops when `left` aborts. */
+  readonly oneOffAccess: (task: string, left: AbortSignal) => Promise<TaskAccess>
   /**
    * Reads the ports that an image exposes, on this node's engine. With the `process` runtime, no
    * image has ports.

@@ -13,7 +13,7 @@ import { sendJson } from '../server/request-context.ts'
 export const runJob: ApiHandler<'POST /services/{}/run'> = async (context, request) => {
   const service = findService(await context.linearizableView(), request.reference)
   const { Spec, JobStatus: status } = service.body
-  if (status === undefined) {
+  if (status === undefined || service.body.OneOff) {
     throw badRequest(`service ${Spec.Name} is not a job`, 'only a job runs to completion')
   }
   const schedule = scheduleOf(Spec.Labels)

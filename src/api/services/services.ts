@@ -58,12 +58,13 @@ import { beginForService } from './begin-restore-point.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
 
-/** `GET /services`. With `status`, each service includes its task counts. */
+/** `GET /services`. With `status`, each service includes its task counts. One-offs are left out, or a deploy would prune them. */
 export const listServices: ApiHandler<'GET /services'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const hasCounts = queryFlag(request.query, 'status')
   const services = listObjects(view.catalog, 'service')
+    .filter(({ body }) => body.OneOff === undefined)
     .filter(visibleTo(view.catalog, request.caller))
     .filter((service) => matchesFilters(service, filters))
   const nowMs = context.deps.clock.nowMs()
@@ -245,6 +246,9 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
   }
 
   const update = async (old: Stored<Service>, view: ClusterView): Promise<ResponseWarnings> => {
+    if (old.body.OneOff) {
+      throw badRequest(`${old.body.Spec.Name} is a one-off container, which cannot be changed`)
+    }
     const drafted = await draftRequest(old, view)
     const write = { id: old.id, ifVersion: old.version, ...writeFlagsOf(request.query), ...drafted }
     const scope = releaserScopeOf(view.catalog, request.caller)

@@ -38,7 +38,7 @@ export const findRunningTask: ApiHandler<'GET /mesh/running-task/{}'> = async (
     )
     .sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)
   if (task === undefined) {
-    const hint = `${wordRemedy(sessionRemedies.listTasks)}; ${wordRemedy(sessionRemedies.addConsole)}`
+    const hint = `${wordRemedy(sessionRemedies.listTasks)}; \`meshctl run SERVICE COMMAND\` works without a task`
     throw notRunning(`${reference} has no running task`, hint)
   }
   sendJson(request, 200, {

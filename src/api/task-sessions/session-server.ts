@@ -1,10 +1,11 @@
 // Serves the HTTP/2 requests of one task session, on the task's node.
 import { performServerHandshake, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
+import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod'
 import { causeOf, describeFault } from '#mesh/base/mesh-error.ts'
-import type { TaskAccess, TaskCommand } from '#node/containers/task-access.ts'
+import type { TaskAccess, TaskCommand, TaskFiles } from '#node/containers/task-access.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
 import { advise, sessionRemedies } from '#model/remedies.ts'
@@ -14,9 +15,12 @@ import {
   errorTrailer,
   exitCodeTrailer,
   sessionOptions,
+  completeTrailer,
+  failureOf,
   type ExecSpec,
+  type SessionPurpose,
 } from '#wire/task-session/protocol.ts'
-import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
+import { ApiError, badRequest, notImplemented, unavailable } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { parseJsonBody, readLimited } from '../server/request-body.ts'
@@ -27,8 +31,7 @@ interface SessionTarget {
   readonly access: TaskAccess
   /** The task's full name. */
   readonly name: string
-  /** The task's port that the session forwards. Null for a session that runs a command. */
-  readonly port: number | null
+  readonly purpose: SessionPurpose
 }
 
 const maxBodyBytes = 1024 * 1024
@@ -47,22 +50,22 @@ const specSchema: z.ZodType<ExecSpec> = z.object({
 /** Serves an upgraded connection until it closes. */
 export function serveSession(
   socket: Socket,
-  { access, name, port }: SessionTarget,
+  { access, name, purpose }: SessionTarget,
   { clock }: Pick<ApiDeps, 'clock'>,
 ): void {
   const session = performServerHandshake(socket, sessionOptions)
   superviseSession(session, socket, clock)
-  const what =
-    port === null ? `cannot run the command in task ${name}` : `cannot connect to task ${name}`
+  const what = `${failureOf(purpose)} task ${name}`
   let command: Promise<TaskCommand> | null = null
 
   async function handle(stream: ServerHttp2Stream, path: string | undefined): Promise<void> {
-    if (port !== null && path === '/connect') {
-      const upstream = await access.connect(port)
+    if (purpose === 'files') return serveFiles(stream, access.files, path ?? '')
+    if (typeof purpose === 'number' && path === '/connect') {
+      const upstream = await access.connect(purpose)
       respond(stream, 200)
       return joinStream(stream, upstream)
     }
-    if (port === null && command === null && path === '/start') {
+    if (typeof purpose === 'string' && command === null && path === '/start') {
       const closed = new AbortController()
       stream.once('close', () => closed.abort())
       command = readJson(stream, specSchema).then((spec) => access.exec(spec, closed.signal))
@@ -82,9 +85,31 @@ export function serveSession(
       if (stream.headersSent || stream.destroyed) return void stream.destroy(error as Error)
       const { status, ...parts } = toApiError(error, what).body
       respond(stream, status)
-      stream.resume().end(JSON.stringify(parts))
+      stream.unpipe().resume().end(JSON.stringify(parts))
     })
   })
+}
+
+async function serveFiles(
+  stream: ServerHttp2Stream,
+  files: TaskFiles | undefined,
+  url: string,
+): Promise<void> {
+  if (files === undefined) throw notImplemented('the process runtime has no files of its own')
+  const { pathname, searchParams } = new URL(url, 'http://task')
+  const path = decode(word.min(1), searchParams.get('path'), 'path')
+  const closed = new AbortController()
+  stream.once('close', () => closed.abort())
+
+  let body: Readable | readonly string[] = []
+  if (pathname === '/stat') body = [JSON.stringify(await files.stat(path, closed.signal))]
+  else if (pathname === '/read') body = await files.read(path, closed.signal)
+  else if (pathname === '/write') await files.write(path, stream, closed.signal)
+  else throw badRequest('this session does not allow the request')
+
+  respond(stream, 200, true)
+  stream.once('wantTrailers', () => stream.sendTrailers({ [completeTrailer]: '1' }))
+  await pipeline(body, stream.resume())
 }
 
 /** Converts a failure to reach a task, or to run a command in it, to an API error. */

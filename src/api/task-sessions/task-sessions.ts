@@ -1,4 +1,4 @@
-// Accepts the upgrade of `meshctl exec` and `port-forward`, and serves the session or relays it to the task's
+// Accepts the upgrade of `meshctl exec`, `run`, `cp` and `port-forward`, and serves the session or relays it to the task's
 // node. A request of another node is never relayed again. Sessions need no quorum.
 import type { IncomingMessage } from 'node:http'
 import { Socket } from 'node:net'
@@ -9,7 +9,11 @@ import { withDeadline } from '#platform/runtime/deadline.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { taskById, type TaskView } from '#model/task.ts'
 import { destroyWhenSilent } from '#wire/task-session/link.ts'
-import { notRunningCode, sessionProtocol } from '#wire/task-session/protocol.ts'
+import {
+  notRunningCode,
+  sessionProtocol,
+  type SessionPurpose,
+} from '#wire/task-session/protocol.ts'
 import { containerName } from '#model/container-template.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { readErrorMessage, requestTo, type NodePath } from '../server/api-dialer.ts'
@@ -17,6 +21,9 @@ import { ApiError, badRequest, unavailable } from '../server/api-error.ts'
 import type { Caller } from '../server/deps.ts'
 import { forwardedHeader } from '../server/gateway.ts'
 import { nodeNameOf, notRunning } from './running-task.ts'
+import { requireVersion } from '../server/version-guards.ts'
+import { taskNotRunning } from '#node/containers/engine-fault.ts'
+import type { TaskAccess } from '#node/containers/task-access.ts'
 
 /** A request for a connection upgrade. */
 interface UpgradeRequest {
@@ -27,7 +34,7 @@ interface UpgradeRequest {
   readonly path: string
 }
 
-const sessionPath = /^\/tasks\/([\w.-]+)\/(?:exec|ports\/([1-9]\d{0,4}))$/
+const sessionPath = /^\/tasks\/([\w.-]+)\/(exec|attach|files|ports\/([1-9]\d{0,4}))$/
 /**
  * Time limit for the task's node to accept a relayed session. It is longer than a call to the
  * engine may take, so that the node's more specific error comes first.
@@ -55,14 +62,14 @@ export class TaskSessions {
   }
 
   /**
-   * `POST /tasks/{name}/exec` and `POST /tasks/{name}/ports/{port}`. Resolves once the connection is
+   * `POST /tasks/{name}/exec`, `/attach`, `/files` and `/ports/{port}`. Resolves once the connection is
    * upgraded.
    *
    * @throws ApiError 400, 409 if the task does not run, or 503.
    */
   async open({ caller, req, socket, head, path }: UpgradeRequest): Promise<void> {
     const { deps } = this.#context
-    const [, name = '', portText] = sessionPath.exec(path) ?? []
+    const [, name = '', kind, portText] = sessionPath.exec(path) ?? []
     const port = portText === undefined ? null : Number(portText)
     // With a request body, Node passes a wrapper and not the socket.
     if (req.headers.upgrade !== sessionProtocol || head.length > 0 || !(socket instanceof Socket)) {
@@ -78,27 +85,56 @@ export class TaskSessions {
       throw notRunning(`task ${name} is not running`)
     }
 
+    const purpose = port ?? (kind as SessionPurpose)
+    if (purpose === 'attach' && !task.body.OneOff) throw badRequest(`task ${name} is no one-off`)
+
     this.#track(socket)
     if (!isLocal) {
+      if (purpose === 'files') requireVersion(deps.view().catalog, 'meshctl cp', { version: '1.3' })
       return this.#relay(socket, await this.#upgradeOn(task.node, task, path as `/tasks/${string}`))
     }
 
     const { serveSession, toApiError } = await import('./session-server.ts')
-    const access = await deps.taskAccess(task.id).catch((error: unknown) => {
+    if (socket.destroyed) return
+    const closing = new AbortController()
+    const closed = closing.signal
+    socket.once('close', () => closing.abort())
+    const access = await this.#access(task, purpose, socket, closed).catch((error: unknown) => {
       throw toApiError(error, `cannot reach task ${name}`)
     })
     if (socket.destroyed) return
     const { sessionTasks } = this.#context.deps.reporter
     sessionTasks.set(socket, task.id)
-    socket.once('close', () => sessionTasks.delete(socket))
+    closed.addEventListener('abort', () => sessionTasks.delete(socket))
     socket.write(switchingProtocols, (error) => {
-      if (!error && !socket.destroyed) serveSession(socket, { access, name, port }, deps)
+      if (!error && !socket.destroyed) serveSession(socket, { access, name, purpose }, deps)
     })
   }
 
   /** Ends all sessions. */
   close(): void {
     for (const socket of this.#sockets) socket.destroy()
+  }
+
+  async #access(
+    task: TaskView,
+    purpose: SessionPurpose,
+    socket: Socket,
+    closed: AbortSignal,
+  ): Promise<TaskAccess> {
+    const { deps } = this.#context
+    if (purpose === 'files') {
+      // The engine goes on copying after a task has stopped, when a move or a restore may have its data.
+      const isStopped = (): boolean => taskById(deps.view().catalog, task.id)?.isRunnable !== true
+      if (isStopped()) throw taskNotRunning()
+      const unwatch = deps.watchView(() => void (isStopped() && socket.destroy()))
+      closed.addEventListener('abort', unwatch)
+    }
+
+    const isClient = purpose === 'attach' || (purpose === 'files' && task.state !== 'running')
+    return task.body.OneOff && isClient
+      ? deps.oneOffAccess(task.id, closed)
+      : deps.taskAccess(task.id)
   }
 
   #track(socket: Socket): void {

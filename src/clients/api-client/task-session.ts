@@ -6,7 +6,8 @@ import {
   type IncomingHttpHeaders,
 } from 'node:http2'
 import type { Socket } from 'node:net'
-import type { Writable } from 'node:stream'
+import { Readable, type Writable } from 'node:stream'
+import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
@@ -21,11 +22,17 @@ import {
   exitCodeTrailer,
   sessionOptions,
   sessionProtocol,
+  completeTrailer,
+  failureOf,
   type ExecSpec,
+  type PathStat,
+  type SessionPurpose,
   type TerminalSize,
 } from '#wire/task-session/protocol.ts'
 import { ClientError, refusalOf } from './client-error.ts'
 import { readAll, toClientError, type HttpClient } from './http-client.ts'
+
+const maxStatBytes = 64 * 1024
 
 /** A command that has started in a task. */
 export interface RemoteCommand {
@@ -36,16 +43,23 @@ export interface RemoteCommand {
   run(onOutput: (frame: LogFrame) => Promise<void>): Promise<number>
 }
 
-/** A connection to one task, for one command or one port. Every method rejects with `ClientError`. */
+/** A connection to one task, for one command, one port or its files. Every method rejects with `ClientError`. */
 export class TaskSession implements Disposable {
   readonly task: RunningTaskName
   /** Resolves when the session has ended, for whatever reason. */
   readonly closed: Promise<void>
   readonly #session: ClientHttp2Session
   readonly #socket: Socket
+  readonly #purpose: SessionPurpose
 
-  private constructor(task: RunningTaskName, socket: Socket, clock: Clock) {
+  private constructor(
+    task: RunningTaskName,
+    purpose: SessionPurpose,
+    socket: Socket,
+    clock: Clock,
+  ) {
     this.task = task
+    this.#purpose = purpose
     this.#socket = socket
     this.#session = connect('http://task', { ...sessionOptions, createConnection: () => socket })
     destroyWhenSilent(socket, clock)
@@ -55,17 +69,15 @@ export class TaskSession implements Disposable {
 
   /**
    * Opens a session to a running task by upgrading an API connection.
-   *
-   * @param port - The task's port that `connect` reaches, or null for a session for `exec`.
    */
   static async open(
     http: HttpClient,
     task: RunningTaskName,
-    port: number | null,
+    purpose: SessionPurpose,
     clock: Clock,
   ): Promise<TaskSession> {
-    const path = `/tasks/${task.Name}/${port === null ? 'exec' : `ports/${port}`}`
-    const session = new TaskSession(task, await http.upgrade(path, sessionProtocol), clock)
+    const path = `/tasks/${task.Name}/${typeof purpose === 'number' ? `ports/${purpose}` : purpose}`
+    const session = new TaskSession(task, purpose, await http.upgrade(path, sessionProtocol), clock)
     // Node reads what came with the upgrade in its next tick, and throws if the session is gone.
     await setImmediate()
     return session
@@ -75,7 +87,7 @@ export class TaskSession implements Disposable {
     const stream = this.#request('/start').end(JSON.stringify(spec))
     let trailers: IncomingHttpHeaders = {}
     stream.once('trailers', (received: IncomingHttpHeaders) => (trailers = received))
-    await this.#accepted(stream, 'cannot run the command in')
+    await this.#accepted(stream)
 
     return {
       openStdin: () => this.#request('/stdin'),
@@ -107,8 +119,33 @@ export class TaskSession implements Disposable {
   /** Opens a TCP connection to the session's port. */
   async connect(): Promise<ClientHttp2Stream> {
     const stream = this.#request('/connect')
-    await this.#accepted(stream, 'cannot connect to')
+    await this.#accepted(stream)
     return stream
+  }
+
+  /** Describes a path of the task, without following a link. Null if there is nothing. */
+  async stat(path: string): Promise<PathStat | null> {
+    const answer = Readable.from(this.#receive(this.#requestPath('/stat', path).end()))
+    return parseJsonObject(String(await readAtMost(answer, maxStatBytes))) as PathStat | null
+  }
+
+  /** Yields the tar archive of a path of the task. */
+  async *read(path: string): AsyncGenerator<Buffer> {
+    yield* this.#receive(this.#requestPath('/read', path).end())
+  }
+
+  /** Extracts a tar archive into a folder of the task. It also rejects with the error of `archive`. */
+  async write(folder: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
+    const stream = this.#requestPath('/write', folder)
+    const source = Readable.from(archive, { objectMode: false })
+    source.once('error', (error) => stream.destroy(error)).pipe(stream)
+    try {
+      await Array.fromAsync(this.#receive(stream))
+    } catch (error) {
+      throw source.errored ?? error
+    } finally {
+      source.destroy()
+    }
   }
 
   /** Ends the session once its open connections have ended. */
@@ -129,7 +166,27 @@ export class TaskSession implements Disposable {
     return this.#session.request({ ':method': 'POST', ':path': path }).on('error', () => {})
   }
 
-  async #accepted(stream: ClientHttp2Stream, action: string): Promise<void> {
+  #requestPath(endpoint: string, path: string): ClientHttp2Stream {
+    return this.#request(`${endpoint}?path=${encodeURIComponent(path)}`)
+  }
+
+  /** Yields an answer about files. */
+  async *#receive(stream: ClientHttp2Stream): AsyncGenerator<Buffer> {
+    let isComplete = false
+    stream.once(
+      'trailers',
+      (trailers: IncomingHttpHeaders) => (isComplete = completeTrailer in trailers),
+    )
+    await this.#accepted(stream)
+    try {
+      yield* stream
+    } catch {
+      throw this.#lost()
+    }
+    if (!isComplete) throw this.#lost()
+  }
+
+  async #accepted(stream: ClientHttp2Stream): Promise<void> {
     const status = await new Promise<number | undefined>((resolve) => {
       stream.once('response', (headers) => resolve(headers[':status']))
       stream.once('close', () => resolve(undefined))
@@ -140,7 +197,7 @@ export class TaskSession implements Disposable {
     // The task's node has written the response, and a worker can write anything.
     const body = await readAll(stream.end()).catch(() => '')
     const sent = refusalOf(toClientError(status, body))
-    const what = `${action} task ${this.task.Name}`
+    const what = `${failureOf(this.#purpose)} task ${this.task.Name}`
     const why = [sent?.what.replace(what, '').replace(/^: /, ''), sent?.why]
       .filter(Boolean)
       .join(': ')
@@ -162,7 +219,7 @@ export class TaskSession implements Disposable {
       503,
       `the connection to task ${Name} on node ${NodeName} was lost`,
       this.#socket.errored?.message ??
-        'meshd on that node or on the manager stopped, the network failed, or the user was removed',
+        'meshd on that node or on the manager stopped, the network failed, or the task or the user was removed',
       'check the nodes with `meshctl node ls`',
     )
   }

@@ -5,7 +5,7 @@ export const commandsByTask: Readonly<Record<string, readonly string[]>> = {
   'Run applications': ['stack', 'service', 'image', 'secret', 'config', 'network'],
   'Publish them': ['edge', 'route', 'cert', 'ingress', 'address', 'access'],
   'Keep their data': ['volume', 'backup'],
-  'Look at them': ['dashboard', 'top', 'tap', 'exec', 'port-forward'],
+  'Look at them': ['dashboard', 'top', 'tap', 'exec', 'run', 'cp', 'port-forward'],
   'Find problems': ['doctor', 'notify', 'events', 'audit', 'info', 'version'],
   'Manage machines': ['node', 'swarm', 'cluster'],
   'Work remotely': ['user', 'context', 'completion'],

@@ -35,7 +35,7 @@ const commandModules: readonly CommandModule[] = [
   [['address'], async () => (await import('./address/commands.ts')).addAddressCommands],
   [['events', 'info'], async () => (await import('./system/commands.ts')).addSystemCommands],
   [
-    ['exec', 'port-forward'],
+    ['exec', 'run', 'cp', 'port-forward'],
     async () => (await import('./task-sessions/commands.ts')).addTaskSessionCommands,
   ],
   [['completion'], loadCompletion],

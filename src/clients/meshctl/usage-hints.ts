@@ -6,6 +6,7 @@ const meantCommands = new Map<string, string | string[]>([
   ['node prune', 'cluster prune'],
   ['restore', 'volume restore'],
   ['service backup', 'backup run SERVICE'],
+  ['service cp', 'cp SERVICE:PATH PATH'],
   ['service exec', 'exec SERVICE'],
   ['service restore', 'volume restore VOLUME'],
   ['stack backup', 'backup run STACK'],

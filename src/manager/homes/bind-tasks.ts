@@ -151,7 +151,8 @@ function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): Vo
     return present.body.IsShared === true || !mustLeave(present, placed) ? present : null
   }
 
-  if (compareTaskStates(task.state, 'starting') < 0) return null
+  // A one-off does not show where the current data of its service is.
+  if (compareTaskStates(task.state, 'starting') < 0 || task.body.OneOff) return null
   if (own === undefined) {
     const homeless = volumeFor(store, service, mount)
     const isFree = homeless?.home === null && homeless.body.Setup === undefined

@@ -3,7 +3,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Task } from '#model/docker.ts'
-import type { ServiceView } from '#model/service.ts'
+import { dataOwnerNameOf, type ServiceView } from '#model/service.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import { holdsSlot, type TaskView } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
@@ -117,7 +117,7 @@ export const ownVolumeOf = (
   service: ServiceView,
   { source }: ClassifiedMount,
 ): VolumeView | undefined =>
-  volumes.named(source).find(({ body }) => body.Services.includes(service.name))
+  volumes.named(source).find(({ body }) => body.Services.includes(dataOwnerNameOf(service)))
 
 /**
  * The volume that a mount uses: the service's own, or else one that it can share. Undefined if the
@@ -151,7 +151,8 @@ export function startSurvey(store: HomeStore, { source, device }: ClassifiedMoun
 }
 
 /** Returns the body with the service among its users. */
-export function withService(body: Volume, { name }: ServiceView): Volume {
+export function withService(body: Volume, service: ServiceView): Volume {
+  const name = dataOwnerNameOf(service)
   if (body.Services.includes(name)) return body
   return { ...body, Services: [...body.Services, name].slice(-maxServices) }
 }

@@ -157,7 +157,7 @@ export class ChangeSet {
   }
 
   service(id: string): ServiceView | undefined {
-    return this.#services.get(id) ?? serviceById(this.catalog, id)
+    return this.#services.get(id) ?? (this.includes(id) ? undefined : serviceById(this.catalog, id))
   }
 
   /** The version of its service whose settings apply to a task. */
@@ -251,7 +251,10 @@ export class ChangeSet {
   placeData(task: TaskView): DataPlacement | null {
     const data = placeData(this, task)
     const preferred =
-      task.body.PreferredNode ?? formerNodeOf(this, task) ?? this.#projectNodeOf(task)
+      task.body.PreferredNode ??
+      task.body.OneOff?.NodeID ??
+      formerNodeOf(this, task) ??
+      this.#projectNodeOf(task)
     if (preferred === undefined || data?.preferred.length) return data
     return { check: () => null, ...data, preferred: [nodeId(preferred)] }
   }
@@ -310,6 +313,12 @@ export class ChangeSet {
     if (claims !== undefined) this.#claims.set(service.id, claims)
     this.#touched.set(service.id, 'service')
     return after
+  }
+
+  /** Deletes a service of the scope. */
+  deleteService({ id }: ServiceView): void {
+    this.#services.delete(id)
+    this.#touched.set(id, 'service')
   }
 
   trafficOf(serviceId: string): TrafficState {

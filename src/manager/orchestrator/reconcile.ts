@@ -21,6 +21,7 @@ import { ChangeSet } from './change-set.ts'
 import { enforcePlacement, moveUnstartedTasks } from './constraint-enforcer.ts'
 import { correctFutureTimes } from './future-times.ts'
 import { reconcileGlobal } from './global.ts'
+import { listOrphanedOneOffs, removeAbandonedOneOffs } from './jobs/one-offs.ts'
 import { reconcileJob } from './jobs/reconcile-job.ts'
 import { findLostTasks, settleLostTasks, type LeaderState } from './lost-nodes.ts'
 import { updateNodes } from './node-status.ts'
@@ -165,6 +166,7 @@ export class Reconciler {
     // Choose the services of this pass, and take in what the nodes report of their tasks.
     this.#fillScope(changeSet, lost.tasks)
     includeRestorePoints(changeSet)
+    this.#widenScope(changeSet, listOrphanedOneOffs(changeSet))
     adoptObservedStatus(changeSet)
     correctFutureTimes(changeSet)
     this.#widenScope(changeSet, tracker.servicesAffectedByLoad(changeSet))
@@ -185,6 +187,7 @@ export class Reconciler {
     retireTasks(changeSet)
     settleLostTasks(changeSet, scheduler, lost.isLost)
     moveUnstartedTasks(changeSet, scheduler)
+    removeAbandonedOneOffs(changeSet)
     removeTasksWithoutService(changeSet)
     enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
 

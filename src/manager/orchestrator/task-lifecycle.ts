@@ -61,6 +61,7 @@ export function createTask(
     DesiredState: 'ready',
     ...(run !== undefined && { JobIteration: run.JobIteration }),
     ServiceName: service.name,
+    ...(service.body.OneOff && { OneOff: service.body.OneOff }),
     ...portsOf(service),
     ...anonymousVolumesOfNewTask(changeSet, service, slot),
     ...(LocalNetworks.length > 0 && { LocalNetworks }),

@@ -4,7 +4,13 @@ import { memoize } from '../catalog-object.ts'
 import type { NetworkIsolation } from '../docker.ts'
 import { callersLabel, parseCallerNames, type CallerName } from '../labels/callers-label.ts'
 import { readLabel } from '../labels/service-labels.ts'
-import { serviceByName, servingOf, stackOfService, type ServiceView } from '../service.ts'
+import {
+  oneOffsOf,
+  serviceByName,
+  servingOf,
+  stackOfService,
+  type ServiceView,
+} from '../service.ts'
 import { isGrantedTo, type CallSource, type CallGrant, type CallPolicy } from './call-grant.ts'
 
 /** Returns the identity with which the tasks of a service call. */
@@ -112,5 +118,12 @@ export function callPolicyOf(
     ...byNetwork.flatMap((name) => grantsToRemoved(removed, name)),
   ]
   const isOpen = grants.some((grant) => grant.port === undefined && isGrantedTo(grant, {}))
-  return isOpen ? undefined : grants
+  return isOpen ? undefined : grants.flatMap((grant) => withOneOffs(services, grant))
+}
+
+/** Extends the grant to a service to its one-offs. */
+function withOneOffs(services: ServiceNames, grant: CallGrant): CallGrant[] {
+  if (typeof services === 'function' || grant.serviceId === undefined) return [grant]
+  const oneOffs = oneOffsOf(services, grant.serviceId)
+  return [grant, ...oneOffs.map(({ id }) => ({ ...grant, serviceId: id }))]
 }

@@ -248,6 +248,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
     },
     SpecVersion,
     ImageKeys: imageKeysOf(service.body),
+    ...(service.body.OneOff && { OneOff: service.body.OneOff }),
   })
 }
 

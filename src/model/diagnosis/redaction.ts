@@ -28,7 +28,7 @@ const allowedFields = setOf(`
   RunningAt NotBefore IngressPorts RoutePorts AwaitedPorts StartsAfter Subnet Gateway Driver IPAM
   Config IPRange NameID Issuer Orchestration Raft Dispatcher CAConfig EncryptionConfig CaRotation
   Step AddressPools Pools EntryPoints Trust ProxyProtocolTrust PingEntryPoint Failure KeptVolumes Home Services Device Setup
-  FormerHost SilentNodes
+  FormerHost SilentNodes OneOff
   Transfer LastTransfer Id Resumed FirstId To Cause Phase HeldAt WaitingAt EndedAt Drain Tried RetryAt
 
   self node id name names listeners peers localTasks edge edgeUpstreams entryPoints entryPoint http

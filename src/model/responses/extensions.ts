@@ -278,3 +278,25 @@ export interface RemovedTask {
   readonly ID: string
   readonly Slot: number
 }
+
+/** What a one-off container has other than its service. The fields are those of Docker's `Config`. */
+export interface OneOffRequest {
+  readonly Cmd: readonly string[]
+  readonly Entrypoint?: readonly string[]
+  readonly Env?: readonly string[]
+  readonly User?: string
+  readonly WorkingDir?: string
+  readonly Tty?: boolean
+  /** It may write to the service's data even while the service does. */
+  readonly Writable?: boolean
+}
+
+/** A stored one-off. */
+export interface CreatedOneOff {
+  /** The id of its job. */
+  readonly ID: string
+  /** The targets of the mounts that outlast its container. */
+  readonly LastingPaths: readonly string[]
+  /** Those of them that it may only read, because the service may be writing to them. */
+  readonly ReadOnlyPaths: readonly string[]
+}

@@ -4,7 +4,7 @@ import { memoize } from '../catalog-object.ts'
 import { nodesOlderThan } from '../cluster/node-versions.ts'
 import { cleanPath, pathsDownTo } from '../formats/posix-path.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
-import { serviceView, stackOfService, type ServiceView } from '../service.ts'
+import { serviceById, serviceView, stackOfService, type ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
 import { classifyMounts, maxVolumeNameLength, writesData, type ClassifiedMount } from './mounts.ts'
 
@@ -44,7 +44,9 @@ const writtenFolders = (mounts: readonly ClassifiedMount[]): ClassifiedMount[] =
   mounts.filter((mount) => isKeepable(mount) && writesData(mount))
 
 const writtenFoldersOf = memoize((service: ServiceView) =>
-  hasOneReplica(service) ? writtenFolders(classifyMounts(service.body.Spec, 1, service.id)) : [],
+  hasOneReplica(service) && !service.body.OneOff
+    ? writtenFolders(classifyMounts(service.body.Spec, 1, service.id))
+    : [],
 )
 
 const writtenFoldersByScope = memoize((objects: readonly StoredObject[]) => {
@@ -66,6 +68,8 @@ export function withKeptFolders(
   service: ServiceView,
   mounts: readonly ClassifiedMount[],
 ): readonly ClassifiedMount[] {
+  const owner = service.body.OneOff && serviceById(catalog, service.body.OneOff.ServiceID)
+  if (owner) return withKeptFolders(catalog, owner, mounts)
   const isSingle = hasOneReplica(service)
   const isReplicated = modeView(service.body.Spec.Mode).kind === 'replicated'
   if (!mounts.some(isKeepable) || !(isSingle || isReplicated)) return mounts

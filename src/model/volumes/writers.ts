@@ -7,7 +7,7 @@ import { imageName, taggedNameOf } from '../formats/image-reference.ts'
 import { cleanPath } from '../formats/posix-path.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
-import { servicesOf, type ServiceView } from '../service.ts'
+import { oneOffsOf, serviceById, servicesOf, type ServiceView } from '../service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '../task.ts'
 import { suitsAll } from './claims.ts'
 import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
@@ -154,6 +154,8 @@ export function findWriterConflict(
   service: ServiceView,
   tasksOf: (serviceId: string) => readonly TaskView[] = (id) => tasksOfService(catalog, id),
 ): WriterConflict | null {
+  const turn = findOneOffConflict(catalog, service, tasksOf)
+  if (turn !== null || service.body.OneOff) return turn
   if (service.mode.kind === 'global-job' || clusterOf(catalog)?.keepsVolumes === false) return null
 
   const tasksOn = (
@@ -187,6 +189,29 @@ export function findWriterConflict(
     }
   }
   return null
+}
+
+/** Lets a service and the one-offs that are the only writers of its data take turns. */
+function findOneOffConflict(
+  catalog: CatalogReader,
+  service: ServiceView,
+  tasksOf: (serviceId: string) => readonly TaskView[],
+): WriterConflict | null {
+  const { OneOff } = service.body
+  const ownerId = OneOff?.ServiceID ?? service.id
+  const oneOffs = oneOffsOf(catalog, ownerId).filter(({ body }) => body.OneOff?.IsOnlyWriter)
+  const owner = oneOffs.length > 0 ? serviceById(catalog, ownerId) : undefined
+  if (owner === undefined || (OneOff && !OneOff.IsOnlyWriter)) return null
+
+  const other = [owner, ...oneOffs].find(({ id }) => id !== service.id && tasksOf(id).some(isLive))
+  if (other === undefined) return null
+  const [mount] = writtenMountsOf(catalog, owner)
+  return {
+    volume: mount?.source ?? '',
+    isTransient: true,
+    reason: `${other.name} writes to its data`,
+    hint: `wait until that has ended, or meshctl service ${other === owner ? 'stop' : 'rm'} ${other.name}`,
+  }
 }
 
 /** Says what is wrong with a duplicate, and how to end that. */

@@ -8,7 +8,8 @@ import type {
   ContainerRequest,
   ContainerSummary,
 } from '../containers/container-engine.ts'
-import { engineFault } from '../containers/engine-fault.ts'
+import { engineFault, taskNotRunning } from '../containers/engine-fault.ts'
+import type { TaskAccess } from '../containers/task-access.ts'
 import { memoize } from '#model/catalog-object.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { expandContainer, templateContext } from '#model/container-template.ts'
@@ -155,6 +156,18 @@ export class Agent {
     if (this.#isStopping || this.#tasks !== null) return
     this.#gate.setTasks(tasks.map(taskView))
     for (const task of tasks) this.#updateTask(task)
+  }
+
+  /**
+   * Admits the client of a one-off, which stops when `left` aborts.
+   *
+   * @throws MeshError `engine/no-such-container` unless the task waits for a client.
+   */
+  async openOneOff(taskId: string, left: AbortSignal): Promise<TaskAccess> {
+    const client = this.#controllers.get(taskId)?.client
+    const access = client && (await this.#deps.engine.accessCreated?.(taskId))
+    if (!client || !access) throw taskNotRunning()
+    return client.admit(access, left)
   }
 
   /** The longest drain timeout of any task on this node. */
@@ -381,8 +394,9 @@ export class Agent {
       await engine.stop(id, { signal: null, graceMs: null })
       this.#gate.forgetOrphan(taskId)
       this.#checkData(({ isWaiting }) => isWaiting)
-      if (replica)
+      if (replica) {
         await this.#deps.keepLog?.({ ...replica, taskId, specVersion: 0, hasFailed: false })
+      }
       await engine.remove(id)
     })
     this.#removing.delete(id)

@@ -52,6 +52,7 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     settings: task.body.Wake === undefined ? settings : withEarlyProbes(settings, task),
     ...(task.body.IsUpdate && { isUpdate: true }),
     ...(task.body.Wake && { prefersLocalImage: true }),
+    ...(task.body.OneOff && { prefersLocalImage: true, isOneOff: true }),
     ...(context.targetPorts.length > 0 && { hasEarlyChecks: true }),
     options: task.containerOptions,
     stopSignal: spec.stopSignal,
@@ -65,9 +66,9 @@ export function containerRequest(task: TaskView, context: NodeContext): Containe
     ...(task.body.LocalNetworks && { scopedNetworks: task.body.LocalNetworks }),
     identity: {
       task: task.id,
-      slot: slotOf(task),
+      slot: String(task.body.OneOff?.Slot ?? slotOf(task)),
       node: context.node,
-      service: task.serviceName,
+      service: task.body.OneOff?.ServiceName ?? task.serviceName,
     },
   }
   return { kind: 'request', request }

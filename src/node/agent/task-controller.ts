@@ -41,6 +41,7 @@ import type { ContainerRequestResult } from './container-request.ts'
 import type { DataGate } from './data-gate.ts'
 import type { EngineMonitor } from './engine-monitor.ts'
 import type { EndedTask } from './kept-logs.ts'
+import { maxClientWaitMs, OneOffClient } from './one-off-client.ts'
 import type { OverlaysResult, TaskOverlays } from './task-overlays.ts'
 import { imageVolumePattern } from '#model/container-status.ts'
 import type { DataCheck } from './task-data.ts'
@@ -142,6 +143,8 @@ const maxUnknownHealthMs = 10 * 60_000
  */
 export class TaskController {
   readonly id: string
+  /** The client of a one-off. Null for any other task. */
+  readonly client: OneOffClient | null
   readonly #task: TaskView
   readonly #deps: TaskControllerDeps
   readonly #machine: TaskMachine
@@ -159,6 +162,8 @@ export class TaskController {
   /** The task as the catalog has it now. */
   #latest: TaskView
   #isHeldBack = false
+  /** Whether this daemon has started the container. */
+  #wasStarted = false
   /** Whether its container has not started, and has a `VOLUME` that its record will report. */
   #hasImageVolumes = false
   /** The monotonic time at which the task began to linger, or null. */
@@ -198,6 +203,7 @@ export class TaskController {
     this.#task = task
     this.#latest = task
     this.#deps = deps
+    this.client = task.body.OneOff ? new OneOffClient(() => this.checkData()) : null
     this.#ports = portsOfTask(task.body)
     this.#overlays = task.body.Addresses?.length ? (deps.overlays ?? null) : null
     this.#machine = new TaskMachine({
@@ -309,6 +315,8 @@ export class TaskController {
   #checkStart(hasStarted: boolean): DataCheck {
     const task = this.#latest
     const check = this.#deps.gate.checkStart(task, this.mounts, hasStarted)
+    const byClient = this.client?.check(hasStarted)
+    if (byClient?.kind === 'stop' || (byClient && check.kind === 'ready')) return byClient
     const isUndecided = this.#hasImageVolumes && task.body.ReportsImageVolumes === true
     return check.kind === 'ready' && isUndecided && !hasStarted
       ? { kind: 'wait', reason: '' }
@@ -488,6 +496,10 @@ export class TaskController {
     this.#followBaselineRequest()
     const { state, err } = report
     if (!isNewState) return
+    if (state === 'ready' && this.client) {
+      void this.#sleep(maxClientWaitMs).then(() => this.client?.expire())
+    }
+    if (this.hasEnded && !this.#wasStarted) this.client?.cancel()
     if (state === 'running' && this.#overlays !== null) void this.#watchListening()
     // A prune may remove the container long before its task leaves the history.
     if (this.hasEnded) void this.#keepLog()
@@ -618,6 +630,7 @@ export class TaskController {
       const built = this.#hasFiles ? this.#deps.request([]) : null
       if (built?.kind === 'request') await this.#deps.deliverFiles(built.request)
       await engine.start(containerId)
+      this.#wasStarted = true
     })
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
@@ -786,7 +799,7 @@ export class TaskController {
   }
 
   async #keepLog(): Promise<void> {
-    if (this.#containerId === null) return
+    if (this.#containerId === null || this.client) return
     const { id: taskId, serviceId, slot, specVersion, body } = this.#task
     const state = this.#record?.state ?? this.#latest.state
     const hasFailed = state === 'failed' || (state === 'complete' && !body.JobIteration)

@@ -5,7 +5,7 @@ import type { ContainerStatus, LogLine, LogQuery } from '#model/container-status
 import type { GenericResource, HostModePort, Task } from '#model/docker.ts'
 import type { ContainerOptions } from '#model/labels/container-options.ts'
 import type { OverlayIdentity } from '#model/network.ts'
-import type { TaskAccess } from './task-access.ts'
+import type { CreatedAccess, TaskAccess } from './task-access.ts'
 import type { EngineNetworks } from './engine-networks.ts'
 import type { EngineVolumes } from './engine-volumes.ts'
 
@@ -68,6 +68,8 @@ export interface ContainerEngine {
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void
   /** Returns the way into a running task, for `meshctl exec` and `meshctl port-forward`. */
   access?(taskId: string): Promise<TaskAccess>
+  /** Returns the way into the created container of a one-off. */
+  accessCreated?(taskId: string): Promise<CreatedAccess>
   /**
    * Returns the ports that an image exposes, such as `80/tcp`, or null if the engine lacks the image.
    *
@@ -132,6 +134,8 @@ export interface ContainerRequest {
   readonly image: string
   /** The task replaces a task of another version. */
   readonly isUpdate?: boolean
+  /** The input of its command ends with that of the client that attaches. */
+  readonly isOneOff?: boolean
   /** A tag that the engine already has is not pulled again. */
   readonly prefersLocalImage?: boolean
   /** Clients may wait for the task, so its health check also runs early. See `early-checks.ts`. */

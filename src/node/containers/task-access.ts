@@ -1,7 +1,7 @@
 import type { Socket } from 'node:net'
-import type { Writable } from 'node:stream'
+import type { Readable, Writable } from 'node:stream'
 import type { LogFrame } from '#model/formats/log-frames.ts'
-import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
+import type { ExecSpec, PathStat, TerminalSize } from '#wire/task-session/protocol.ts'
 
 /**
  * Runs commands in a running task, and connects to its ports. The methods fail with an
@@ -12,6 +12,24 @@ export interface TaskAccess {
   exec(spec: ExecSpec, signal: AbortSignal): Promise<TaskCommand>
   /** Connects to a TCP port of the task. The socket allows half-close. */
   connect(port: number): Promise<Socket>
+  /** Absent if the task has the files of the host. */
+  readonly files?: TaskFiles
+}
+
+/** The files of a task's container, which need not run. Each call ends when its signal aborts. */
+export interface TaskFiles {
+  /** Describes a path, without following a link. Null if there is nothing. */
+  stat(path: string, signal: AbortSignal): Promise<PathStat | null>
+  /** Returns the tar archive of a path. */
+  read(path: string, signal: AbortSignal): Promise<Readable>
+  /** Extracts a tar archive into a folder. */
+  write(folder: string, archive: Readable, signal: AbortSignal): Promise<void>
+}
+
+/** The way into a container that has not started. */
+export interface CreatedAccess extends TaskAccess {
+  /** Connects to the container's own command, which runs once the container is started. */
+  attach(spec: Pick<ExecSpec, 'Terminal'>, signal: AbortSignal): Promise<TaskCommand>
 }
 
 /** A command that runs in a task. */

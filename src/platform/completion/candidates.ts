@@ -46,6 +46,13 @@ export async function findCandidates(
     candidates.filter(({ value }) => value.startsWith(word))
   const valuesOf = async (placeholder: string, choices?: readonly string[], prefix = '') => {
     if (/^(?:file|path|dir|folder)$/.test(placeholder)) return 'files'
+    // For `service:path|path`, a word that begins no name is a local path.
+    const [, kind] = /(\w+):path/.exec(placeholder) ?? []
+    if (kind !== undefined) {
+      const names = word === '' ? [] : await listNames(kind, flags)
+      const found = matching(names.map((name) => ({ value: `${name}:/`, description: '' })))
+      return found.length > 0 ? found : 'files'
+    }
     const values = choices ?? (await listNames(placeholder, flags))
     return matching(values.map((value) => ({ value: prefix + value, description: '' })))
   }

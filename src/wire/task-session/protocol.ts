@@ -1,4 +1,4 @@
-// The protocol of `meshctl exec` and `meshctl port-forward`. A connection to the API is upgraded, and
+// The protocol of `meshctl exec`, `run`, `cp` and `port-forward`. A connection to the API is upgraded, and
 // then carries HTTP/2 (RFC 9113) between meshctl and the task's node. README.md lists the requests.
 import type { Settings } from 'node:http2'
 
@@ -13,6 +13,27 @@ export const exitCodeTrailer = 'exit-code'
  * percent-encoded.
  */
 export const errorTrailer = 'error'
+
+/** The trailer that ends each answer about files. Without it, the answer was cut off. */
+export const completeTrailer = 'complete'
+
+/** What a session is for: a command beside the task's own, the command of a one-off, files, or the port with this number. */
+export type SessionPurpose = 'exec' | 'attach' | 'files' | number
+
+/** Returns the words before `task NAME` in the errors of a session. */
+export function failureOf(purpose: SessionPurpose): string {
+  if (typeof purpose === 'number') return 'cannot connect to'
+  return purpose === 'files' ? 'cannot copy the files of' : 'cannot run the command in'
+}
+
+/** What a task has at a path. */
+export interface PathStat {
+  readonly Type: 'directory' | 'link' | 'file'
+  /** The permission bits. */
+  readonly Mode: number
+  /** Of a link: the absolute path at which it ends. */
+  readonly LinkTarget: string
+}
 
 /** The error code for a task that does not run, so that a client can look for its successor. */
 export const notRunningCode = 'api/task-not-running'

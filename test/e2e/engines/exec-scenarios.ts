@@ -1,9 +1,9 @@
-// `meshctl exec` and `meshctl port-forward` against containers. The scenarios share one service.
+// `meshctl exec`, `run`, `cp` and `port-forward` against containers. The scenarios share one service.
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { runProgram } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
@@ -17,6 +17,7 @@ import {
   removeAndWait,
   waitForSingleTask,
   waitForSpread,
+  waitForStatus,
   type Scenario,
 } from './scenario-context.ts'
 
@@ -180,6 +181,45 @@ export const execScenarios: readonly Scenario[] = [
         return page === `${(await waitForSingleTask(fixture, 'replaced')).task.ID}\n`
       })
       await removeAndWait(fixture, 'replaced')
+    },
+  },
+  {
+    name: "run, cp and the log of the first crash reach a worker's service that keeps crashing",
+    only: 'docker',
+    async run(fixture) {
+      const [first] = fixture.machines
+      const call = (args: string[], input = '') => meshctl(socketOf(fixture), args, { input })
+      const flags = ['--constraint', 'node.hostname==n2', '-e', 'A=one', '--restart-delay', '1h']
+      const mount = ['--mount', 'source=crashing-data,target=/data']
+      const crash = ['busybox', 'sh', '-c', 'echo saved >/data/file; echo the cause; exit 1']
+      await createService(fixture, 'crashing', [...flags, ...mount], crash)
+      await waitForStatus(fixture, 'crashing', /^failed/)
+
+      const script = 'echo $A $MESH_SERVICE; cat - /data/file; touch /data/new || exit 7'
+      const beside = await call(['run', 'crashing', 'sh', '-c', script], 'input\n')
+      assert.deepEqual([beside.code, beside.out], [7, 'one crashing\ninput\nsaved\n'])
+      assert.equal((await call(['run', 'crashing', 'no-such-program'])).code, 127)
+
+      await ok(first, 'service', 'stop', 'crashing')
+      assert.match(
+        await ok(first, 'service', 'logs', 'crashing'),
+        /crashing\.1\.\w+@n2 +\| the cause/,
+      )
+      assert.equal((await call(['run', 'crashing', 'sh', '-c', script])).code, 0)
+
+      const folder = join(fixture.dir, 'copied')
+      mkdirSync(folder)
+      writeFileSync(join(folder, 'script'), 'text', { mode: 0o750 })
+      await ok(first, 'cp', folder, 'crashing:/data')
+      await ok(first, 'cp', 'crashing:/data/.', folder)
+      assert.equal(readFileSync(join(folder, 'file'), 'utf8'), 'saved\n')
+      assert.equal(statSync(join(folder, 'copied/script')).mode & 0o777, 0o750)
+      assert.equal((await call(['cp', folder, 'crashing:/tmp'])).code, 4)
+      await removeAndWait(fixture, 'crashing')
+      await waitFor(
+        'the volume is removed',
+        async () => (await call(['volume', 'rm', '--force', 'crashing-data'])).code === 0,
+      )
     },
   },
 ]

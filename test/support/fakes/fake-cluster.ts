@@ -1,5 +1,5 @@
 import { hash } from 'node:crypto'
-import { nodeId, type NodeId } from '#mesh/base/ids.ts'
+import { generateId, nodeId, type NodeId } from '#mesh/base/ids.ts'
 import { formatIpv4 } from '#mesh/base/ipv4.ts'
 import { SeededRandom } from '#mesh/base/random.ts'
 import { applyTransaction } from '#mesh/catalog/apply-transaction.ts'
@@ -42,6 +42,8 @@ import { dataByName } from '#model/secrets/data-object.ts'
 import type { SecretReference } from '#model/container-spec.ts'
 import { packTargets, portsOfRecord, portsOfTask } from '#model/task-ports.ts'
 import { joiningNode, memberOf, type MachineOptions } from './fake-node.ts'
+import { draftOneOff } from '#api/task-sessions/create-one-off.ts'
+import type { OneOffRequest } from '#model/responses/extensions.ts'
 
 /** The properties of a node that tests vary. */
 export interface FakeNodeOptions extends MachineOptions {
@@ -207,6 +209,13 @@ export class FakeCluster {
     const TaskTemplate = { ContainerSpec: { Image: 'nginx' } }
     this.apply(createService(this, id, { Name: name, TaskTemplate, ...spec }))
     return id
+  }
+
+  /** Does what `meshctl run` asks of the API, and returns the name of the one-off. */
+  addOneOff(name: string, request: Partial<OneOffRequest> = {}): string {
+    const id = generateId(this.random)
+    this.apply(draftOneOff(this, this.service(name), { Cmd: ['sh'], ...request }, id).changes)
+    return `${name}-run-${id.slice(0, 8)}`
   }
 
   service(name: string): ServiceView {

@@ -253,6 +253,17 @@ export const actions: Readonly<Record<string, SoakAction>> = {
       operator.run(`config rm ${unique}`, { sets: { [`config ${unique}`]: '' } }),
   },
   'run a job': { run: commands(({ detach }) => `service run ${detach} job`) },
+  'run a one-off container': {
+    run: commands(({ service, stack }) => [`run ${service} true`, `run ${stack}_db true`]),
+  },
+  'copy a file out and in': {
+    async run(operator, { service, unique }) {
+      const file = join(operator.cluster.dir, unique)
+      if (await operator.run(`cp ${service}:/etc/hosts ${file}`)) {
+        await operator.run(`cp ${file} ${service}:/${unique}`)
+      }
+    },
+  },
   'push an image': { run: commands(() => `image push ${pushedImage}`) },
 
   'move a volume': {

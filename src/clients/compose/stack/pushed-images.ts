@@ -50,7 +50,7 @@ export function keptBuildsOf(
   const names = new Set(stack.services.map(({ spec }) => spec.Name))
   const rankOf = ({ Name, Mode }: ServiceSpec): number =>
     isJob(Mode) ? 2 : names.has(Name) ? 0 : 1
-  // The older push wins: a failed migration holds back the site, but not a console.
+  // The older push wins: a failed migration holds back the site, but not every service.
   const pushedMsOf = (spec: ServiceSpec): number =>
     Date.parse(findListedImage(images, imageOf(spec))?.PushedAt ?? '')
   const pinned = deployed

@@ -1,5 +1,4 @@
 import type { Command } from 'commander'
-import { sessionRemedies, wordRemedy } from '#model/remedies.ts'
 import { checkOptions } from '../access/flags.ts'
 import { imageOptions } from '../rollout/image-pin.ts'
 import { withWaitFlags } from '../rollout/wait.ts'
@@ -99,7 +98,7 @@ export function addServiceCommands(program: Command, withSession: WithSession): 
     .action(withSession(rebalanceServices))
   withWaitFlags(service.command('run <job>'))
     .description('Run a job now, without changing it')
-    .showHelpAfterError(`try: name only a job; ${wordRemedy(sessionRemedies.addConsole)}`)
+    .showHelpAfterError('try: name only a job, or use `meshctl run SERVICE COMMAND`')
     .action(withSession(runJob))
   withWaitFlags(service.command('restart <service|stack...>'))
     .summary('Replace the tasks of services in a rolling update')

@@ -1,7 +1,9 @@
+import type { Readable } from 'node:stream'
 import { ReadStream, WriteStream } from 'node:tty'
 import { TaskSession } from '../../api-client/task-session.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import type { TerminalSize } from '#wire/task-session/protocol.ts'
+import type { RunningTaskName } from '#model/responses/extensions.ts'
+import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
 import { ExitStatus, usageError } from '../session/command-error.ts'
 import { resolveEntry } from '../flags/env-flags.ts'
 import type { Session } from '../session/session.ts'
@@ -26,25 +28,50 @@ export async function execInTask(
   argv: readonly string[],
   { interactive = false, tty = false, env = [], user = '', workdir = '' }: ExecFlags,
 ): Promise<void> {
-  const { io, client } = cli
+  const { io } = cli
   const input = interactive ? io.input() : null
+  checkTerminal(input, tty)
+  const Env = env.map((entry) => resolveEntry('--env', entry, io.env))
+  const settings = { Cmd: argv, Env, User: user, WorkingDir: workdir }
+  const task = await findOrWakeTask(cli, target)
+  await connectCommand(cli, { task, purpose: 'exec', settings, input, tty })
+}
+
+/** Refuses a terminal for a command whose input is none. */
+export function checkTerminal(input: Readable | null, tty: boolean): void {
   if (tty && input !== null && !(input instanceof ReadStream)) {
     throw usageError(
       'the input device is not a TTY',
       'leave out -t when the input is a pipe or a file',
     )
   }
-  const Env = env.map((entry) => resolveEntry('--env', entry, io.env))
+}
+
+interface CommandConnection {
+  readonly task: RunningTaskName
+  readonly purpose: 'exec' | 'attach'
+  readonly settings: Omit<ExecSpec, 'AttachStdin' | 'Terminal'>
+  readonly input: Readable | null
+  readonly tty: boolean
+}
+
+/**
+ * Starts a command, and connects standard input, output and the terminal to it until it ends.
+ *
+ * @throws ExitStatus with the command's exit code, unless that is 0.
+ */
+export async function connectCommand(
+  { io, client }: Session,
+  { task, purpose, settings, input, tty }: CommandConnection,
+): Promise<void> {
   const outputs = { stdout: io.output('stdout'), stderr: io.output('stderr') }
   const screen = Object.values(outputs).find((stream) => stream instanceof WriteStream)
   // A terminal of unknown size reports 0.
   const size = (): TerminalSize => ({ Height: screen?.rows || 24, Width: screen?.columns || 80 })
 
-  const task = await findOrWakeTask(cli, target)
-  using session = await TaskSession.open(client.http, task, null, systemClock)
+  using session = await TaskSession.open(client.http, task, purpose, systemClock)
   const Terminal = tty ? size() : null
-  const settings = { Env, User: user, WorkingDir: workdir, AttachStdin: interactive, Terminal }
-  const command = await session.exec({ Cmd: argv, ...settings })
+  const command = await session.exec({ ...settings, AttachStdin: input !== null, Terminal })
 
   using scope = new DisposableStack()
   if (tty) {
@@ -67,7 +94,7 @@ export async function execInTask(
       new Promise((resolve) => outputs[stream].write(message, () => resolve())),
   )
   // 126 and 127 mean that the program did not start.
-  if ([126, 127].includes(code) && argv[0]?.includes(' ')) {
+  if ([126, 127].includes(code) && settings.Cmd[0]?.includes(' ')) {
     io.err("try: leave out the quotes around the command, or use sh -c '…'\n")
   }
   if (code !== 0) throw new ExitStatus(code)

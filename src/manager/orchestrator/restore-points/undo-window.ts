@@ -6,7 +6,7 @@ import type { AccessWay } from '#model/access/way.ts'
 import { beginRollback } from '#model/data-rollback.ts'
 import type { UpdateCause } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
-import { stackOfService, type ServiceView } from '#model/service.ts'
+import { oneOffsOf, stackOfService, type ServiceView } from '#model/service.ts'
 import { holdsSlot, taskById, type TaskView } from '#model/task.ts'
 import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { classifyTaskMounts } from '#model/volumes/mounts.ts'
@@ -69,6 +69,7 @@ function findOtherCode(pass: OwnerPass, sites: readonly string[]): string | unde
   for (const service of services) {
     const { id, name, body } = service
     const started = changeSet.tasksOf(id).filter(mayRun)
+    if (oneOffsOf(changeSet.catalog, id).length > 0) return `a one-off container of ${name} has run`
     if (isJob(body.Spec.Mode) && started.length > 0) return `job ${name} has run`
     const isKnown = (task: TaskView): boolean =>
       isPassive(task.spec.image, classifyTaskMounts(task, service))

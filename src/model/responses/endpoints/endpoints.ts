@@ -136,6 +136,11 @@ export interface Endpoints extends DataEndpoints {
   'POST /services/{}/registry-auth': { response: WriteResult }
   /** Starts a run of a job without changing its spec. */
   'POST /services/{}/run': { response: Pick<JobRun, 'JobIteration'> }
+  /** Creates the job of `meshctl run`. */
+  'POST /services/{}/one-offs': {
+    body: extensions.OneOffRequest
+    response: extensions.CreatedOneOff
+  }
   'GET /services/{}/explanation': { query: Stale; response: extensions.ApiExplanation }
   'GET /services/{}/traffic': { query: Stale; response: ApiTrafficStatus }
   /** Ends the step of a canary, or with `full` all of its steps. */
@@ -334,7 +339,10 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/links/self': { response: LinkReport }
   'GET /mesh/ingress/self': { query: { errors?: boolean }; response: extensions.IngressReport }
   'GET /mesh/logs': object
-  'GET /mesh/logs/removed': { query: requests.LogOptions & { service: string }; response: readonly extensions.RemovedTask[] }
+  'GET /mesh/logs/removed': {
+    query: requests.LogOptions & { service: string }
+    response: readonly extensions.RemovedTask[]
+  }
   'GET /mesh/programs/self': { response: ProgramProblems }
   'POST /mesh/prune/self': { query: { 'dry-run'?: Flag }; response: extensions.NodeCleanup }
   'GET /mesh/settings/self': { response: readonly GivenSetting[] }

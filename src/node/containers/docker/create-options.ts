@@ -47,6 +47,7 @@ export function createOptions(
     ...(settings.User && { User: settings.User }),
     Tty: settings.TTY ?? false,
     OpenStdin: settings.OpenStdin ?? false,
+    ...(request.isOneOff && { StdinOnce: true }),
     ...(settings.Healthcheck !== undefined && { Healthcheck: toHealthcheck(settings.Healthcheck) }),
     ...(ports.length > 0 && { ExposedPorts: Object.fromEntries(ports.map((port) => [port, {}])) }),
     HostConfig: {

@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { request } from 'node:http'
 import { BoundSocket, isIPv6, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { addAbortSignal } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import type { ContainerInspectInfo, Exec } from 'dockerode'
 import { InvariantError } from '#mesh/base/assert.ts'
@@ -14,10 +15,11 @@ import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
 import type { DockerCalls } from './calls.ts'
 import { addressOf } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
+import { DockerFiles } from './docker-files.ts'
 import { EngineAgent } from './engine-agent.ts'
 import { engineFault, taskNotRunning } from '../engine-fault.ts'
 import { dialTask, listenersOn, notListening, TaskProcesses } from '../exec/listeners.ts'
-import type { TaskAccess, TaskCommand } from '../task-access.ts'
+import type { CreatedAccess, TaskCommand } from '../task-access.ts'
 
 interface DockerAccessDeps {
   readonly client: DockerClient
@@ -29,15 +31,16 @@ interface DockerAccessDeps {
 const maxExitPolls = 30
 
 /** Runs commands in a task's Docker container, and connects to its ports. */
-export class DockerAccess implements TaskAccess {
+export class DockerAccess implements CreatedAccess {
+  readonly files: DockerFiles
   readonly #info: ContainerInspectInfo
   readonly #deps: DockerAccessDeps
   readonly #processes: TaskProcesses
 
-  /** @param info - The inspection of the running container. */
   constructor(info: ContainerInspectInfo, deps: DockerAccessDeps) {
     this.#info = info
     this.#deps = deps
+    this.files = new DockerFiles(info.Id, deps.client)
     this.#processes = new TaskProcesses(info.State.Pid, (pid) => this.#contains(pid))
   }
 
@@ -59,7 +62,9 @@ export class DockerAccess implements TaskAccess {
     const exec = await calls.run((abortSignal) =>
       client.docker.getContainer(this.#info.Id).exec({ ...options, abortSignal }),
     )
-    const socket = await calls.run((deadline) => this.#start(exec, Tty, deadline))
+    const socket = await calls.run((deadline) =>
+      this.#hijack(`/exec/${exec.id}/start`, deadline, JSON.stringify({ Detach: false, Tty })),
+    )
     const hangUp = (): void => void this.#hangUp(exec, socket).catch(() => {})
     if (signal.aborted) hangUp()
     else signal.addEventListener('abort', hangUp)
@@ -74,10 +79,9 @@ export class DockerAccess implements TaskAccess {
 
     let firstOutput: string | undefined
     async function* output(): AsyncGenerator<LogFrame> {
-      const decoder = new LogFrameDecoder()
-      for await (const chunk of readToEnd(socket)) {
-        firstOutput ??= chunk.toString('latin1', 0, 4096)
-        yield* Tty ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decode(chunk)
+      for await (const frame of framesOf(socket, Tty)) {
+        firstOutput ??= Buffer.from(frame.message.subarray(0, 4096)).toString('latin1')
+        yield frame
       }
     }
 
@@ -87,6 +91,61 @@ export class DockerAccess implements TaskAccess {
       // Engine 20.10 gives 126 for a missing program too.
       const isMissing = Pid === 0 && /exec: ".*(?:not found|no such file)/.test(firstOutput ?? '')
       return isMissing ? 127 : ExitCode
+    }
+
+    return { stdin: socket, output: output(), resize, exitCode }
+  }
+
+  async attach(
+    { Terminal }: Pick<ExecSpec, 'Terminal'>,
+    signal: AbortSignal,
+  ): Promise<TaskCommand> {
+    const { client, calls, clock } = this.#deps
+    const { Id, Config } = this.#info
+    const container = client.docker.getContainer(Id)
+    const endpoint = `/containers/${Id}/attach?stream=1&stdin=1&stdout=1&stderr=1`
+    const socket = await calls.run((deadline) => this.#hijack(endpoint, deadline))
+    addAbortSignal(signal, socket)
+
+    // The container may be removed before a slow client has read its output.
+    const exited = container.wait({ condition: 'next-exit', abortSignal: signal }).then(
+      ({ StatusCode }: { StatusCode: number }) => StatusCode,
+      () => null,
+    )
+
+    // A terminal can be resized only once the container runs.
+    let resizing = Promise.resolve()
+    const resize = ({ Height: h, Width: w }: TerminalSize): Promise<void> =>
+      (resizing = resizing.then(async () => {
+        for (let poll = 0; poll < maxExitPolls && !socket.destroyed; poll++) {
+          const call = calls.run((abortSignal) => container.resize({ h, w, abortSignal }))
+          if (
+            await call.then(
+              () => true,
+              () => false,
+            )
+          ) {
+            return
+          }
+          await sleep(clock, backoffMs(poll, 10, 1000))
+        }
+      }))
+    if (Terminal !== null) void resize(Terminal)
+
+    let state: ContainerInspectInfo['State'] | undefined
+    async function* output(): AsyncGenerator<LogFrame> {
+      yield* framesOf(socket, Config.Tty)
+      state = (await calls.inspectContainer(Id))?.State
+      if (state?.Error) yield { stream: 'stderr', message: Buffer.from(`${state.Error}\n`) }
+    }
+
+    async function exitCode(): Promise<number> {
+      // A start that has failed leaves 126 or 127, and ends no wait.
+      if (state?.Error) return state.ExitCode || 125
+      if (state?.Status === 'exited') return state.ExitCode
+      const code = state?.Status === 'created' ? null : await calls.run(() => exited)
+      if (code === null) throw taskNotRunning()
+      return code
     }
 
     return { stdin: socket, output: output(), resize, exitCode }
@@ -126,14 +185,14 @@ export class DockerAccess implements TaskAccess {
   }
 
   /**
-   * Starts an exec, and returns its raw connection. It avoids dockerode's `start`, whose socket
+   * Starts an exec or attaches, and returns the raw connection. It avoids dockerode's `start`, whose socket
    * loses the last output if the command leaves input unread.
    */
-  async #start({ id }: Exec, Tty: boolean, signal: AbortSignal): Promise<Socket> {
+  async #hijack(endpoint: string, signal: AbortSignal, body?: string): Promise<Socket> {
     const { minor } = await this.#deps.client.api(signal)
     const agent = new EngineAgent(this.#deps.socketPath)
     const headers = { connection: 'Upgrade', upgrade: 'tcp', 'content-type': 'application/json' }
-    const path = `/v1.${minor}/exec/${id}/start`
+    const path = `/v1.${minor}${endpoint}`
     return new Promise((resolve, reject) => {
       request({ agent, host: 'docker', method: 'POST', path, headers, signal })
         .once('upgrade', (_response, socket, head) => {
@@ -141,10 +200,10 @@ export class DockerAccess implements TaskAccess {
           resolve(socket)
         })
         .once('response', (response) => {
-          text(response).then((body) => reject(engineFault('engine/refused', body.trim())), reject)
+          text(response).then((why) => reject(engineFault('engine/refused', why.trim())), reject)
         })
         .on('error', reject)
-        .end(JSON.stringify({ Detach: false, Tty }))
+        .end(body)
     })
   }
 
@@ -178,6 +237,13 @@ export class DockerAccess implements TaskAccess {
       if (Pid > 0) return void ((await this.#contains(Pid)) && process.kill(-Pid, 'SIGHUP'))
       await sleep(clock, backoffMs(poll, 10, 1000))
     }
+  }
+}
+
+async function* framesOf(socket: Socket, isTerminal: boolean): AsyncGenerator<LogFrame> {
+  const decoder = new LogFrameDecoder()
+  for await (const chunk of readToEnd(socket)) {
+    yield* isTerminal ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decode(chunk)
   }
 }
 

@@ -5,7 +5,7 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import { keyValueMap } from '#model/formats/key-value.ts'
 import { StartChecks } from '../exec/start-checks.ts'
-import type { TaskAccess } from '../task-access.ts'
+import type { CreatedAccess, TaskAccess } from '../task-access.ts'
 import type {
   ContainerEngine,
   ContainerHandle,
@@ -397,6 +397,12 @@ export class DockerEngine implements ContainerEngine {
     return this.#accessOf(info)
   }
 
+  async accessCreated(taskId: string): Promise<CreatedAccess> {
+    const info = await this.#inspectTask(taskId)
+    if (info?.State.Status !== 'created') throw taskNotRunning()
+    return this.#accessOf(info)
+  }
+
   watch(onEvent: (id: string) => void, onReconnect?: () => void): () => void {
     const watcher = { onEvent, onReconnect }
     this.#watchers.add(watcher)
@@ -425,7 +431,7 @@ export class DockerEngine implements ContainerEngine {
     for (const { onEvent } of this.#watchers) onEvent(id)
   }
 
-  async #accessOf(info: ContainerInspectInfo): Promise<TaskAccess> {
+  async #accessOf(info: ContainerInspectInfo): Promise<CreatedAccess> {
     const { DockerAccess } = await import('./docker-access.ts')
     return new DockerAccess(info, { ...this.#deps, client: this.#client })
   }

@@ -110,7 +110,10 @@ test('a target is a service, a slot, a node, or the id or name of a task', async
   assert.deepEqual(found, [first, second, second, second, second])
   assert.equal((await exec('nothing true')).err, 'error: service or task nothing not found\n')
   assert.equal((await exec('web.n9 true')).code, 3)
-  assert.match((await exec('web.9 true')).err, /web\.9 has no running task\ntry: .*console service/)
+  assert.match(
+    (await exec('web.9 true')).err,
+    /web\.9 has no running task\ntry: .*meshctl run SERVICE/,
+  )
 })
 
 test('flags after the command belong to the command', async () => {
@@ -147,7 +150,7 @@ test('the process runtime names what it cannot do', async (t) => {
 test('a reader that waits stops the command, and a session outlasts any quiet time', async () => {
   using client = openClient()
   const task = await client.call('GET /mesh/running-task/{}', 'web.2')
-  using session = await TaskSession.open(client.http, task, null, clock)
+  using session = await TaskSession.open(client.http, task, 'exec', clock)
   const command = await session.exec({ ...plainSpec, Cmd: ['cat'] })
   const stdin = command.openStdin()
   const size = 8 << 20
@@ -190,7 +193,7 @@ test('a node that cannot be reached, rejects the request or goes silent is named
   using client = openClient()
   const ownClock = new FakeClock()
   const task = await client.call('GET /mesh/running-task/{}', 'web.3')
-  using session = await TaskSession.open(client.http, task, null, ownClock)
+  using session = await TaskSession.open(client.http, task, 'exec', ownClock)
   const started = session.exec({ ...plainSpec, Cmd: ['true'] })
   ownClock.advance(35_000)
   await assert.rejects(started, { message: /on node n3 was lost/ })
@@ -257,7 +260,7 @@ test('a session reaches only what the audit log names, and their number is limit
   const task = await client.call('GET /mesh/running-task/{}', 'web.1')
   using forPort = await TaskSession.open(client.http, task, 80, clock)
   await assert.rejects(forPort.exec({ ...plainSpec, Cmd: ['true'] }), isNotAllowed)
-  using forExec = await TaskSession.open(client.http, task, null, clock)
+  using forExec = await TaskSession.open(client.http, task, 'exec', clock)
   await assert.rejects(forExec.connect(), isNotAllowed)
   await forExec.exec({ ...plainSpec, Cmd: ['true'] })
   await assert.rejects(forExec.exec({ ...plainSpec, Cmd: ['true'] }), isNotAllowed)

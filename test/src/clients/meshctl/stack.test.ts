@@ -562,5 +562,8 @@ test('a deploy names its context if there are several', async (t) => {
 
 test('a guessed command for a history or a one-off command gets a hint', async () => {
   assert.match((await meshctl('/absent', ['stack', 'history', 's'])).err, /`meshctl image ls`/)
-  assert.match((await meshctl('/absent', ['service', 'run', 'job', 'sh'])).err, /console service/)
+  assert.match(
+    (await meshctl('/absent', ['service', 'run', 'job', 'sh'])).err,
+    /meshctl run SERVICE/,
+  )
 })

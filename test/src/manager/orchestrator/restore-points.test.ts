@@ -192,6 +192,7 @@ const job = { Mode: { ReplicatedJob: {} }, Labels }
 /** What may happen between the copy and the failure, with the reason for which it rules out an undo. */
 const obstacles: Record<string, [reason: RegExp, act: (shop: Shop) => unknown]> = {
   'a job runs': [/job cron has run/, (it) => it.addService('cron', job)],
+  'meshctl run is used': [/a one-off container of web has run/, (it) => it.addOneOff('web')],
   'a worker starts': [/worker was running/, (it) => it.addService('worker', { Labels })],
   'the database gets a port': [
     /db has served clients/,

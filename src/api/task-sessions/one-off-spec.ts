@@ -1,0 +1,157 @@
+// Derives the job of `meshctl run` from a service: the same container, without any way for traffic to reach it.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import { quotedBraces } from '#model/container-template.ts'
+import type { OneOff, ServiceSpec, TaskSpec } from '#model/docker.ts'
+import { isJob, visibleSlot } from '#model/jobs/job.ts'
+import type { OneOffRequest } from '#model/responses/extensions.ts'
+import { namespaceLabel, oneOffsOf, type ServiceView } from '#model/service.ts'
+import { isScaledToZero } from '#model/service-mode.ts'
+import { hasRun, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
+import { withKeptFolders } from '#model/volumes/kept-folders.ts'
+import {
+  classifyMounts,
+  isDataPath,
+  writesData,
+  type ClassifiedMount,
+} from '#model/volumes/mounts.ts'
+import { volumesNamed } from '#model/volumes/volume.ts'
+
+/** A one-off that is not stored yet. */
+export interface OneOffPlan {
+  readonly spec: ServiceSpec
+  readonly oneOff: OneOff
+  /** The targets of the mounts that outlast a container. */
+  readonly lastingPaths: readonly string[]
+  /** Those of them that the one-off may only read, because the service may be writing to them. */
+  readonly readOnlyPaths: readonly string[]
+}
+
+/** The labels that a one-off inherits: those of other programs, and those about its container, data and callers. */
+const inheritedLabel =
+  /^(?!mesh\.|meshd\.import|traefik\.)|^mesh\.(?:container\.(?!publish$)|volume\.|backup|callers$|allow-privileged$)/i
+
+/** Plans a one-off of `service`, whose own id will be `id`. */
+export function planOneOff(
+  catalog: CatalogReader,
+  service: ServiceView,
+  request: OneOffRequest,
+  id: string,
+): OneOffPlan {
+  const spec = effectiveSpecOf(service.body)
+  const model = modelTaskOf(catalog, service)
+  const slot = (model && visibleSlot(model.body)) ?? (isJob(spec.Mode) ? 0 : 1)
+  const mounts = classifyMounts(spec, slot, service.id)
+  const lasting = withKeptFolders(catalog, service, mounts).filter(
+    (it) => it.class !== 'disposable',
+  )
+
+  // Only a person may give data a second writer.
+  const written = targetsOf(lasting.filter(writesData))
+  const isOnlyWriter = written.length > 0 && isIdle(catalog, service)
+  const readOnlyPaths = isOnlyWriter || request.Writable ? [] : written
+  const Mounts = (spec.TaskTemplate.ContainerSpec.Mounts ?? []).map((mount, index) => ({
+    ...mount,
+    ...(mount.Source && { Source: mounts[index]?.source ?? mount.Source }),
+    ...(readOnlyPaths.includes(mount.Target) && { ReadOnly: true }),
+  }))
+
+  // Data without a home is on the node of the service's task. As a cache, it gets no home from the one-off.
+  const local = lasting.filter((it) => it.class !== 'shared' && isDataPath(it.source))
+  const homeless = local.filter((mount) => !hasHome(catalog, service, mount))
+  const isPinned = local.length > 0 && homeless.length === local.length
+  const cached = targetsOf([...homeless, ...mounts.filter((it) => it.class === 'disposable')])
+  const inherited = Object.entries(service.labels).filter(([label]) => inheritedLabel.test(label))
+
+  const { Networks, Resources, Placement, Runtime } = spec.TaskTemplate
+  const { GenericResources } = Resources?.Reservations ?? {}
+  const pin = isPinned && model ? [`node.id==${model.node}`] : []
+  return {
+    spec: {
+      Name: `${service.name.slice(0, 50)}-run-${id.slice(0, 8)}`,
+      Labels: {
+        ...Object.fromEntries(inherited),
+        ...(cached.length > 0 && { 'mesh.volume.cache': cached.join(',') }),
+      },
+      Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1 } },
+      EndpointSpec: { Mode: 'dnsrr' },
+      TaskTemplate: {
+        ContainerSpec: { ...containerOf(spec, request), Mounts },
+        ...(Runtime && { Runtime }),
+        ...(Networks && { Networks: Networks.map(({ Aliases: _names, ...network }) => network) }),
+        Resources: {
+          ...Resources,
+          Reservations: { ...(GenericResources && { GenericResources }) },
+        },
+        Placement: { ...Placement, Constraints: [...(Placement?.Constraints ?? []), ...pin] },
+        RestartPolicy: { Condition: 'none' },
+        // The output is for its client alone, as that of `exec` is.
+        LogDriver: { Name: 'none' },
+      },
+    },
+    oneOff: {
+      ServiceID: service.id,
+      ServiceName: service.name,
+      Slot: slot,
+      ...(model?.node && { NodeID: model.node }),
+      ...(isOnlyWriter && { IsOnlyWriter: true }),
+    },
+    lastingPaths: targetsOf(lasting),
+    readOnlyPaths,
+  }
+}
+
+const targetsOf = (mounts: readonly ClassifiedMount[]): string[] => mounts.map((it) => it.target)
+
+const rank = (task: TaskView): number => (task.state === 'running' ? 0 : hasRun(task) ? 1 : 2)
+
+/** Returns the task whose slot and node a one-off takes: one that runs, or else the last that has run. */
+function modelTaskOf(catalog: CatalogReader, { id }: ServiceView): TaskView | undefined {
+  const tasks = newestFirst(tasksOfService(catalog, id)).filter(({ node }) => node !== null)
+  return tasks.sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)[0]
+}
+
+/** Whether nothing of a service writes, or is about to. A service that sleeps or crashes may start at any time. */
+const isIdle = (catalog: CatalogReader, { id, mode, body }: ServiceView): boolean =>
+  (isScaledToZero(mode) || isJob(body.Spec.Mode)) &&
+  [id, ...oneOffsOf(catalog, id).flatMap((it) => (writesAnyData(it) ? it.id : []))].every((each) =>
+    tasksOfService(catalog, each).every(({ hasEnded }) => hasEnded),
+  )
+
+const writesAnyData = ({ body }: ServiceView): boolean =>
+  body.Spec.TaskTemplate.ContainerSpec.Mounts?.some(({ ReadOnly }) => !ReadOnly) === true
+
+function hasHome(catalog: CatalogReader, { name, mode }: ServiceView, mount: ClassifiedMount): boolean {
+  if (clusterOf(catalog)?.keepsVolumes === false) return false
+  const isListed = volumesNamed(catalog, mount.source).some((it) => it.body.Services.includes(name))
+  const getsHome = mount.class === 'kept' && !(mount.isBind && isScaledToZero(mode))
+  return getsHome || (isListed && ['kept', 'replicated'].includes(mount.class))
+}
+
+const nameOf = (entry: string): string => entry.replace(/=.*/s, '')
+
+/** Returns the container without what would attract traffic: its host name is a name in DNS, and proxies read its labels. */
+function containerOf(
+  { Labels: serviceLabels, TaskTemplate }: ServiceSpec,
+  { Cmd, Entrypoint, Env = [], User, WorkingDir, Tty = false }: OneOffRequest,
+): TaskSpec['ContainerSpec'] {
+  const { Hostname: _name, Labels: _labels, ...container } = TaskTemplate.ContainerSpec
+  const stack = serviceLabels?.[namespaceLabel]
+  const replaced = new Set(Env.map(nameOf))
+  return {
+    ...container,
+    ...(stack !== undefined && { Labels: { [namespaceLabel]: stack } }),
+    ...(Entrypoint && { Command: Entrypoint }),
+    Args: Cmd,
+    Env: [
+      ...(container.Env ?? []).filter((entry) => !replaced.has(nameOf(entry))),
+      ...Env.map((entry) => entry.replaceAll('{{', quotedBraces)),
+    ],
+    ...(User && { User }),
+    ...(WorkingDir && { Dir: WorkingDir }),
+    TTY: Tty,
+    OpenStdin: true,
+    Healthcheck: { Test: ['NONE'] },
+  }
+}

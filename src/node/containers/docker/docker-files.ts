@@ -1,0 +1,70 @@
+import { request, type ClientRequest, type IncomingMessage } from 'node:http'
+import type { Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import { parseJsonObject } from '#mesh/base/json.ts'
+import { asData } from '#mesh/base/mesh-error.ts'
+import { responseTo } from '#platform/runtime/http-request.ts'
+import type { PathStat } from '#wire/task-session/protocol.ts'
+import { engineFault } from '../engine-fault.ts'
+import type { TaskFiles } from '../task-access.ts'
+import type { DockerClient } from './docker-client.ts'
+import { EngineAgent } from './engine-agent.ts'
+
+/** Bits of Go's `fs.FileMode`, in which the engine reports a path's type. */
+const directoryBit = 2 ** 31
+const symlinkBit = 2 ** 27
+
+/** Reads and writes the files of a container as tar archives. The engine keeps every path inside the container. */
+export class DockerFiles implements TaskFiles {
+  readonly #containerId: string
+  readonly #client: DockerClient
+
+  constructor(containerId: string, client: DockerClient) {
+    this.#containerId = containerId
+    this.#client = client
+  }
+
+  async stat(path: string, signal: AbortSignal): Promise<PathStat | null> {
+    const response = await responseTo(await this.#open('HEAD', path, signal))
+    if (response.statusCode === 404) return null
+    const header = (await accepted(response)).resume().headers['x-docker-container-path-stat']
+    const stat = parseJsonObject(Buffer.from(String(header), 'base64').toString())
+    const { mode, linkTarget } = stat as { mode: number; linkTarget: string }
+    const Type = mode & directoryBit ? 'directory' : mode & symlinkBit ? 'link' : 'file'
+    return { Type, Mode: mode & 0o777, LinkTarget: linkTarget }
+  }
+
+  async read(path: string, signal: AbortSignal): Promise<Readable> {
+    return accepted(await responseTo(await this.#open('GET', path, signal)))
+  }
+
+  async write(folder: string, archive: Readable, signal: AbortSignal): Promise<void> {
+    // A backup is reading the data of a paused container.
+    const container = this.#client.docker.getContainer(this.#containerId)
+    if ((await container.inspect({ abortSignal: signal })).State.Paused) {
+      throw engineFault('engine/refused', 'the container is paused')
+    }
+
+    const upload = await this.#open('PUT', folder, signal)
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      archive.pipe(upload.once('response', resolve).on('error', reject))
+    })
+    await text(await accepted(response))
+  }
+
+  async #open(method: string, path: string, signal: AbortSignal): Promise<ClientRequest> {
+    const { minor } = await this.#client.api(signal)
+    const query = new URLSearchParams({ path, noOverwriteDirNonDir: 'true' }).toString()
+    const url = `/v1.${minor}/containers/${this.#containerId}/archive?${query}`
+    const agent = new EngineAgent(this.#client.socketPath)
+    return request({ agent, host: 'docker', method, path: url, signal })
+  }
+}
+
+async function accepted(response: IncomingMessage): Promise<IncomingMessage> {
+  if (response.statusCode === 200) return response
+  const { message } = parseJsonObject(await text(response)) ?? {}
+  const reason =
+    typeof message === 'string' ? message : `the engine answered ${response.statusCode}`
+  throw engineFault('engine/refused', asData(reason))
+}
