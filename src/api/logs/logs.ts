@@ -14,6 +14,7 @@ import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
+import type { LocatedTask } from '../services/removed-task.ts'
 import { findTask } from '../services/tasks.ts'
 import { LocalLog } from './local-log.ts'
 import { LogMerge } from './log-merge.ts'
@@ -21,7 +22,7 @@ import { parseLogQuery } from './log-query.ts'
 import type { TaskLine } from './log-source.ts'
 import { maxTasksPerRequest } from './node-logs.ts'
 import { RemoteLog } from './remote-log.ts'
-import { findRemovedTasks, type LocatedTask } from './removed-tasks.ts'
+import { findRemovedTasks } from './removed-tasks.ts'
 
 /**
  * The time that a line waits for older ones. It exceeds the window that each node applies itself.

@@ -1,37 +1,18 @@
 // Finds the tasks that have left the catalog, and whose logs their nodes still keep.
-import QuickLRU from 'quick-lru'
 import * as z from 'zod'
-import { isId, type NodeId } from '#mesh/base/ids.ts'
+import { isId } from '#mesh/base/ids.ts'
 import type { LogQuery } from '#model/container-status.ts'
 import { keptLogLimits } from '#model/disk/log-retention.ts'
-import type { Task } from '#model/docker.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { RemovedTask } from '#model/responses/extensions.ts'
-import { serviceById } from '#model/service.ts'
-import { memoize } from '#model/catalog-object.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { ApiDeps } from '../server/deps.ts'
-import type { Stored, Visibility } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
+import { rememberRemovedTask, type LocatedTask } from '../services/removed-task.ts'
 import { formatLogQuery, parseLogQuery } from './log-query.ts'
-
-/** A removed task, with the node that says that it has run it. */
-export interface LocatedTask {
-  readonly id: string
-  readonly serviceId: string
-  readonly slot: number
-  readonly node: NodeId
-}
 
 const reportSchema = z
   .array(z.object({ ID: z.string(), Slot: z.int().min(0) }))
   .max(keptLogLimits.service.logs)
-
-/** The removed tasks whose logs an API has sent lately, by their ids. */
-const recentlyRead = memoize(
-  (_context: ApiContext) =>
-    new QuickLRU<string, LocatedTask>({ maxSize: 10_000, maxAge: 3_600_000 }),
-)
 
 /** `GET /mesh/logs/removed`: the removed tasks of `service` with a log on this node. Workers serve it too. */
 export const reportRemovedTasks: ApiHandler<'GET /mesh/logs/removed'> = async (
@@ -81,34 +62,7 @@ export async function findRemovedTasks(
       .filter(({ ID }) => isId(ID) && catalog.get('task', ID) === undefined)
       .map(({ ID: id, Slot: slot }) => ({ id, serviceId, slot, node })),
   )
-  for (const task of tasks) recentlyRead(context).set(task.id, task)
+  for (const task of tasks) rememberRemovedTask(context, task)
   return tasks
 }
 
-/**
- * Describes a removed task whose log was just read. Clients inspect each task of a log for its name, and
- * Docker's CLI ends if that fails.
- */
-export function describeRemovedTask(
-  context: ApiContext,
-  id: string,
-  isVisible: Visibility,
-): Stored<Task> | undefined {
-  const task = recentlyRead(context).get(id)
-  const service = task && serviceById(context.localView().catalog, task.serviceId)
-  if (!task || !service || !isVisible({ kind: 'service', id: service.id })) return undefined
-
-  const body: Task = {
-    ServiceID: service.id,
-    ServiceName: service.name,
-    ...(task.slot > 0 && { Slot: task.slot }),
-    ...(service.body.JobStatus && { JobIteration: { Index: 0 } }),
-    NodeID: task.node,
-    Spec: { ContainerSpec: { Image: '' } },
-    Status: { Timestamp: formatRfc3339(0), State: 'remove', Message: 'only its log is kept' },
-    DesiredState: 'remove',
-    SpecVersion: { Index: 0 },
-    Generation: 0,
-  }
-  return { kind: 'task', id, claims: [], version: 0, createdAtMs: 0, updatedAtMs: 0, body }
-}

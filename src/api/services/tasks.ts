@@ -32,7 +32,7 @@ import {
 import { sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { renderTask } from './render-service.ts'
-import { describeRemovedTask } from '../logs/removed-tasks.ts'
+import { describeRemovedTask } from './removed-task.ts'
 
 const filterKeys = [
   'id',

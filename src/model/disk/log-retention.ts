@@ -13,6 +13,12 @@ export interface KeptLog {
   readonly bytes: number
 }
 
+/** A task whose container has run and has ended. */
+export interface EndedTask extends Pick<KeptLog, 'taskId' | 'serviceId' | 'slot' | 'specVersion'> {
+  /** Whether it ended by itself although it should have gone on. */
+  readonly hasFailed: boolean
+}
+
 /** The most that is kept of one task, of one service on a node, and on a node. */
 export const keptLogLimits = {
   task: { lines: 2000, bytes: 256 * 1024 },

@@ -116,6 +116,16 @@ test('a target is a service, a slot, a node, or the id or name of a task', async
   )
 })
 
+test('run and cp refuse a wrong line, and say that the process runtime lacks them', async () => {
+  const call = (line: string) => meshctl(manager.socketPath, line.split(' '))
+  for (const line of ['run web', 'run -t web sh', 'cp a b', 'cp web:/a web:/b', 'cp web: .', 'cp ./a:b .']) {
+    assert.equal((await call(line)).code, 2, line)
+  }
+  assert.match((await call('run --rm web sh')).err, /process runtime has no one-off/)
+  assert.match((await call('cp web.2:/etc/passwd -')).err, /process runtime has no files/)
+  assert.match((await call('__complete -- cp we')).out, /^web:\//)
+})
+
 test('flags after the command belong to the command', async () => {
   assert.equal((await exec('web printf %s, -it -e --help -- -H')).out, '-it,-e,--help,--,-H,')
   assert.equal((await exec('web -e A=1 -w /usr -- sh -c', 'echo $A $PWD')).out, '1 /usr\n')

@@ -59,7 +59,8 @@ test('a single file gets the chosen name, and a cut archive leaves the former fi
 })
 
 test('a folder is packed under another name, with its links', async (context) => {
-  const [from, to] = [makeFolder(context), makeFolder(context)]
+  const from = makeFolder(context)
+  const to = makeFolder(context)
   mkdirSync(join(from, '@sub'))
   symlinkSync('../own', join(from, '@sub/link'))
   linkSync(join(from, 'own'), join(from, 'same'))

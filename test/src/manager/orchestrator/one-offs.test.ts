@@ -107,7 +107,8 @@ test('the leader removes a one-off whose task has ended or finds no node, or who
   const cluster = withDatabase()
   const exists = ({ serviceName }: TaskView) =>
     serviceByName(cluster.catalog, serviceName) !== undefined
-  const [ended, running] = [run(cluster), run(cluster)] as const
+  const ended = run(cluster)
+  const running = run(cluster)
   cluster.setAvailability('b', 'pause')
   const pending = run(cluster)
   cluster.report(ended, 'failed')

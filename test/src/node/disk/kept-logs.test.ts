@@ -5,10 +5,10 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
-import { findSurplusLogs, keptLogLimits, type KeptLog } from '#model/disk/log-retention.ts'
-import { KeptLogs, type EndedTask } from '#node/agent/kept-logs.ts'
+import { findSurplusLogs, keptLogLimits, type EndedTask, type KeptLog } from '#model/disk/log-retention.ts'
+import { KeptLogs } from '#node/disk/kept-logs.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
-import { AgentFixture } from './agent-fixture.ts'
+import { AgentFixture } from '../agent/agent-fixture.ts'
 
 const all = { stdout: true, stderr: true, follow: false, tail: null, since: null, until: null }
 const at = (index: number): string => `2026-01-01T00:00:00.${String(index).padStart(9, '0')}Z`

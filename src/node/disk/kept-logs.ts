@@ -11,18 +11,13 @@ import {
   findSurplusLogs,
   isFirstFailure,
   keptLogLimits,
+  type EndedTask,
   type KeptLog,
 } from '#model/disk/log-retention.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import type { ContainerEngine } from '../containers/container-engine.ts'
 import { parseDockerLog } from '../containers/docker/log-stream.ts'
-
-/** A task whose container has run and has ended. */
-export interface EndedTask extends Pick<KeptLog, 'taskId' | 'serviceId' | 'slot' | 'specVersion'> {
-  /** Whether it ended by itself although it should have gone on. */
-  readonly hasFailed: boolean
-}
 
 interface KeptLogsDeps extends DriverDeps {
   readonly dataDir: string
