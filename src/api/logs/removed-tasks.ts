@@ -65,4 +65,3 @@ export async function findRemovedTasks(
   for (const task of tasks) rememberRemovedTask(context, task)
   return tasks
 }
-

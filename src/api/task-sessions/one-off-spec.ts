@@ -122,7 +122,11 @@ const isIdle = (catalog: CatalogReader, { id, mode, body }: ServiceView): boolea
 const writesAnyData = ({ body }: ServiceView): boolean =>
   body.Spec.TaskTemplate.ContainerSpec.Mounts?.some(({ ReadOnly }) => !ReadOnly) === true
 
-function hasHome(catalog: CatalogReader, { name, mode }: ServiceView, mount: ClassifiedMount): boolean {
+function hasHome(
+  catalog: CatalogReader,
+  { name, mode }: ServiceView,
+  mount: ClassifiedMount,
+): boolean {
   if (clusterOf(catalog)?.keepsVolumes === false) return false
   const isListed = volumesNamed(catalog, mount.source).some((it) => it.body.Services.includes(name))
   const getsHome = mount.class === 'kept' && !(mount.isBind && isScaledToZero(mode))

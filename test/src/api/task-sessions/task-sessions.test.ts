@@ -118,7 +118,14 @@ test('a target is a service, a slot, a node, or the id or name of a task', async
 
 test('run and cp refuse a wrong line, and say that the process runtime lacks them', async () => {
   const call = (line: string) => meshctl(manager.socketPath, line.split(' '))
-  for (const line of ['run web', 'run -t web sh', 'cp a b', 'cp web:/a web:/b', 'cp web: .', 'cp ./a:b .']) {
+  for (const line of [
+    'run web',
+    'run -t web sh',
+    'cp a b',
+    'cp web:/a web:/b',
+    'cp web: .',
+    'cp ./a:b .',
+  ]) {
     assert.equal((await call(line)).code, 2, line)
   }
   assert.match((await call('run --rm web sh')).err, /process runtime has no one-off/)

@@ -89,6 +89,7 @@ test('a command of ours that takes a service takes a stack too, unless it has a 
   const reasons = {
     exec: 'it needs one task',
     'port-forward': 'it needs one task',
+    run: 'it needs one container',
     'service preview': 'a token belongs to one canary',
     'service promote': 'each canary is judged alone',
     'service start': 'there is stack start',

@@ -5,7 +5,12 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
-import { findSurplusLogs, keptLogLimits, type EndedTask, type KeptLog } from '#model/disk/log-retention.ts'
+import {
+  findSurplusLogs,
+  keptLogLimits,
+  type EndedTask,
+  type KeptLog,
+} from '#model/disk/log-retention.ts'
 import { KeptLogs } from '#node/disk/kept-logs.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { AgentFixture } from '../agent/agent-fixture.ts'
