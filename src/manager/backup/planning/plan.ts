@@ -48,7 +48,7 @@ import { planDumps } from './dumps.ts'
 import { isAbandoned, isBackingOff, withInterruption } from './interruptions.ts'
 import { maxOutageMs, withoutInterruption } from './interruptions.ts'
 import { planRestorePointRun } from './restore-point-backups.ts'
-import { isStateDue } from './state-backups.ts'
+import { awaitsVolume, isStateDue } from './state-backups.ts'
 
 /** The state from which the leader plans backups. */
 export interface BackupPlanInput {
@@ -598,14 +598,21 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
     .filter(({ body }) => !isBeingRead(body, catalog))
   const copied = ready.filter((it) => planRestorePointRun(it, catalog) !== undefined)
+  // The state comes last, because it may wait for a volume that starts now.
+  const rankOf = ({ subject }: DueRun): number => Number(subject.volume === null)
   const due = [
     ...copied.map((subject) => ({ subject, action: 'restore-point' as const })),
-    ...ready.flatMap((it) => dueRunsOf(it, nowMs)).toSorted((a, b) => a.dueMs - b.dueMs),
+    ...ready
+      .flatMap((it) => dueRunsOf(it, nowMs))
+      .toSorted((a, b) => rankOf(a) - rankOf(b) || a.dueMs - b.dueMs),
   ]
+  const starting = new Set<BackupSubject>()
 
   const isLocked = (it: BackupSubject): boolean => locksOf(it).some((lock) => locks.has(lock))
   return due.flatMap(({ subject, action }) => {
     if (isLocked(subject)) return []
+    const isStateBackup = !subject.volume && action === 'backup'
+    if (isStateBackup && awaitsVolume(subject, subjects, starting, nowMs)) return []
     if (subject.volume && homes.size >= maxRunningNodes) return []
     const group =
       action === 'restore-point'
@@ -617,6 +624,7 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
 
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
     if (subject.volume) homes.add(nodeOf(subject))
+    if (action !== 'verify') for (const member of group) starting.add(member)
     const run = { ID: input.newRunId(), Node: nodeOf(subject), StartedAtMs: nowMs }
     if (action === 'restore-point') return [group.flatMap((it) => startCopyRun(it, run, catalog))]
     const { dumps, wakes } = planDumps(action === 'backup' ? group : [], catalog, nowMs)

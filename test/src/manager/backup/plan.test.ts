@@ -195,7 +195,7 @@ describe('the schedule of backups', () => {
     assert.equal(blank.repository('cluster').Run, undefined)
   })
 
-  test('saves the state after every backup of a volume, and during it if a spec has changed', () => {
+  test('saves the state after every backup of a volume, and during a long one if a spec has changed', () => {
     const cluster = backedUp({ 'mesh.backup': '@hourly' })
     const stateRuns = (): boolean => cluster.repository('cluster').Run?.Action === 'backup'
     for (const isChanged of [false, true]) {
@@ -204,12 +204,43 @@ describe('the schedule of backups', () => {
       cluster.settle(minute)
       if (isChanged) cluster.putService('db', ['data'], { 'mesh.backup': '@hourly', v: '2' })
       cluster.settle(hour)
-      assert.deepEqual([cluster.running, stateRuns()], [['backup data'], isChanged])
+      assert.deepEqual([cluster.running, stateRuns()], [['backup data'], false])
+      cluster.settle(minute)
+      assert.equal(stateRuns(), isChanged)
       if (isChanged) cluster.reportRun('cluster')
       assert.equal(stateRuns(), false)
       cluster.reportRun('data')
       assert.equal(stateRuns(), true)
     }
+  })
+
+  test('saves the state once if it is due with a volume, also if that backup fails', () => {
+    for (const record of [undefined, failure]) {
+      const cluster = backedUp()
+      const count = cluster.repository('cluster').Backups.length
+      cluster.settle(day)
+      assert.deepEqual(
+        [cluster.running, cluster.repository('cluster').Run],
+        [['backup data'], undefined],
+      )
+
+      cluster.reportRun('data', record)
+      cluster.reportRun('cluster')
+      const { Run, Requested, Backups } = cluster.repository('cluster')
+      assert.deepEqual([Run, Requested, Backups.length], [undefined, undefined, count + 1])
+    }
+  })
+
+  test('lets the state wait for no further volume while it lacks a backup', () => {
+    const cluster = backedUp()
+    cluster.settle(minute)
+    cluster.request('backup', 'data')
+    cluster.addVolume('other', 2)
+    cluster.putService('cache', ['other'])
+    cluster.request('backup', 'other')
+    cluster.reportRun('data')
+    assert.deepEqual(cluster.running, ['backup other'])
+    assert.equal(cluster.repository('cluster').Run?.Action, 'backup')
   })
 })
 
