@@ -1,4 +1,5 @@
-// Asks rsync, restic and rclone for their versions. Nothing is cached, because a package may be replaced at any time.
+// Asks rsync, restic and rclone for their versions.
+import { stat } from 'node:fs/promises'
 import { allProgramNeeds, explainVersion, programNeeds } from '#model/backup/programs.ts'
 import type { ProgramNeed, ProgramProblems } from '#model/backup/programs.ts'
 import { namedRemedy } from '#model/remedies.ts'
@@ -18,7 +19,21 @@ const runTimeoutMs = 60_000
 const probeTimeoutMs = 8000
 const maxDetailLength = 200
 
-async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramFinding> {
+/** By name: the last version that a program has stated, with the identity of its file. */
+const stated = new Map<string, { readonly file: string; readonly version: string }>()
+
+/** Returns a text that changes when a file is replaced or written to, as by an upgrade of its package. */
+async function identifyFile(path: string): Promise<string> {
+  const found = await stat(path, { bigint: true }).catch(() => null)
+  return [path, found?.dev, found?.ino, found?.size, found?.ctimeNs].join()
+}
+
+/** @param mayRecall - The program is not run if its file has stated a version before. */
+async function inspectProgram(
+  name: string,
+  timeoutMs: number,
+  mayRecall = false,
+): Promise<ProgramFinding> {
   const path = await findProgram(name)
   if (path === null) {
     return {
@@ -28,11 +43,21 @@ async function inspectProgram(name: string, timeoutMs: number): Promise<ProgramF
       },
     }
   }
+
+  const file = await identifyFile(path)
+  const known = stated.get(name)
+  if (mayRecall && known?.file === file) return { path, version: known.version }
+
   // rclone 1.53 creates its home folder, so this is a path that cannot be one.
   const options = { timeoutMs, maxOutputBytes: 65_536, env: { HOME: '/dev/null' } }
   const exit = await runProgram(path, [name === 'rsync' ? '--version' : 'version'], options)
   const version = /^\w+ +(?:version )?v?(\d+\.\d+\.\d+)/m.exec(String(exit.output))?.[1]
-  if (exit.code === 0 && version !== undefined) return { path, version }
+  if (exit.code === 0 && version !== undefined) {
+    stated.set(name, { file, version })
+    return { path, version }
+  }
+
+  stated.delete(name)
   const printed = `${exit.errors} ${String(exit.output)}`.replaceAll(/\s+/g, ' ').trim()
   const detail = printed.slice(0, maxDetailLength) || exit.ending
   const text = `${path} does not state its version: ${detail}`
@@ -46,7 +71,7 @@ function judge(need: ProgramNeed, found: ProgramFinding): ProgramFinding {
 
 /** Finds the program for a need, and checks its version. */
 export const checkProgram = async (need: ProgramNeed): Promise<ProgramFinding> =>
-  judge(need, await inspectProgram(programNeeds[need].program, runTimeoutMs))
+  judge(need, await inspectProgram(programNeeds[need].program, runTimeoutMs, true))
 
 /** Checks needs on this node, by default all. */
 export async function probePrograms(needs = allProgramNeeds): Promise<ProgramProblems> {
