@@ -1,5 +1,6 @@
 // Entry point of `meshd`: runs a subcommand and sets the exit code.
 
+import { setFlagsFromString } from 'node:v8'
 import { CommanderError } from 'commander'
 import { isFault, MeshError } from '#mesh/base/mesh-error.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
@@ -20,6 +21,9 @@ import { runDaemon } from './run-daemon.ts'
 
 /** After the daemon has stopped, pending output gets this long before the process is ended. */
 const exitDelayMs = 500
+
+/** Largest heap that an idle daemon compacts. One with 20 sites has 37 MiB, and may have as much garbage. */
+const maxIdleHeapBytes = 96 * 2 ** 20
 
 const program = createDaemonProgram({
   up: runUp,
@@ -49,8 +53,14 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
 
   const saved = await loadSettings(new FsDisk(dataDir))
   const config = parseConfig({ ...sources, saved: saved?.flags ?? {} })
+  // A quiet V8 leaves about 9 MB of room, against which the buffers of a stream count too. It would
+  // then mark the whole heap for every 6 MB of a backup, a move or an `exec`.
+  setFlagsFromString('--heap-growing-percent=100')
   // No request of a published port waits for the daemon, so it collects sooner than the ingress.
-  const stopReleasing = releaseMemoryWhenIdle(systemClock, { quietPeriods: 3 })
+  const stopReleasing = releaseMemoryWhenIdle(systemClock, {
+    quietPeriods: 3,
+    maxHeapBytes: maxIdleHeapBytes,
+  })
   const stopTrimming = trimMallocRegularly(systemClock)
   try {
     await runDaemon(config, sources)

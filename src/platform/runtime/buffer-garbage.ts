@@ -7,7 +7,7 @@ import { runInNewContext } from 'node:vm'
  * Bytes passed on between two collections of the young generation. Well below the 64 MB at which V8
  * marks the whole heap.
  */
-const collectEveryBytes = 4 * 2 ** 20
+const collectEveryBytes = 8 * 2 ** 20
 
 let bytesSinceCollection = 0
 let collect: NodeJS.GCFunction | undefined

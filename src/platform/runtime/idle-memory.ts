@@ -16,7 +16,7 @@ const defaultQuietPeriods = 30
  * Largest heap that is compacted while the thread is idle. A larger heap is left to V8, because
  * collecting it in one go would block the thread too long.
  */
-const maxHeapBytes = 32 * 2 ** 20
+const defaultMaxHeapBytes = 32 * 2 ** 20
 
 /** The thread whose memory `releaseMemoryWhenIdle` releases. */
 export interface CollectedThread {
@@ -62,7 +62,11 @@ const currentThread: CollectedThread = {
  */
 export function releaseMemoryWhenIdle(
   clock: Clock,
-  { thread = currentThread, quietPeriods = defaultQuietPeriods } = {},
+  {
+    thread = currentThread,
+    quietPeriods = defaultQuietPeriods,
+    maxHeapBytes = defaultMaxHeapBytes,
+  } = {},
 ): () => void {
   let lastCpuMs = thread.cpuMs()
   /** The least size of the process since the last collection. */
