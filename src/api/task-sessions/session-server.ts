@@ -1,15 +1,18 @@
 // Serves the HTTP/2 requests of one task session, on the task's node.
 import { performServerHandshake, type ServerHttp2Stream } from 'node:http2'
 import type { Socket } from 'node:net'
+import { once } from 'node:events'
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod'
 import { causeOf, describeFault } from '#mesh/base/mesh-error.ts'
 import type { TaskAccess, TaskCommand, TaskFiles } from '#node/containers/task-access.ts'
 import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
-import { encodeLogFrame } from '#model/formats/log-frames.ts'
+import { encodeFrameHeader } from '#model/formats/log-frames.ts'
 import { advise, sessionRemedies } from '#model/remedies.ts'
 import { toNodeError } from '#model/node-errors.ts'
+import { writeInBatch } from '#platform/runtime/batched-pipe.ts'
+import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
 import { joinStream, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -69,7 +72,7 @@ export function serveSession(
       const closed = new AbortController()
       stream.once('close', () => closed.abort())
       command = readJson(stream, specSchema).then((spec) => access.exec(spec, closed.signal))
-      return sendOutput(stream, await command)
+      return sendOutput(stream, await command, closed.signal)
     }
     if (command !== null && path === '/stdin') return void stream.pipe((await command).stdin)
     if (command !== null && path === '/resize') {
@@ -136,16 +139,27 @@ function respond(stream: ServerHttp2Stream, status: number, waitForTrailers = fa
 const readJson = async <T>(stream: ServerHttp2Stream, schema: z.ZodType<T>): Promise<T> =>
   decode(schema, parseJsonBody(await readLimited(stream, maxBodyBytes)), 'request')
 
-async function sendOutput(stream: ServerHttp2Stream, command: TaskCommand): Promise<void> {
-  let trailers = {}
-  async function* frames(): AsyncGenerator<Uint8Array> {
-    for await (const frame of command.output) yield encodeLogFrame(frame.stream, frame.message)
-    trailers = await command.exitCode().then(
-      (code) => ({ [exitCodeTrailer]: code }),
-      (error: unknown) => ({ [errorTrailer]: encodeURIComponent(describeFault(error)) }),
-    )
-  }
+/** @param signal - Aborts when the stream closes. */
+async function sendOutput(
+  stream: ServerHttp2Stream,
+  command: TaskCommand,
+  signal: AbortSignal,
+): Promise<void> {
   respond(stream, 200, true)
-  stream.once('wantTrailers', () => stream.sendTrailers(trailers))
-  await pipeline(frames, stream)
+  for await (const frame of command.output) {
+    signal.throwIfAborted()
+    countBufferGarbage(frame.message.length)
+    // The header must not leave before its message has joined a batch.
+    stream.cork()
+    stream.write(encodeFrameHeader(frame))
+    const hasRoom = writeInBatch(stream, frame.message)
+    stream.uncork()
+    if (!hasRoom) await once(stream, 'drain', { signal })
+  }
+
+  const trailers = await command.exitCode().then(
+    (code) => ({ [exitCodeTrailer]: code }),
+    (error: unknown) => ({ [errorTrailer]: encodeURIComponent(describeFault(error)) }),
+  )
+  stream.once('wantTrailers', () => stream.sendTrailers(trailers)).end()
 }

@@ -5,6 +5,7 @@ import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
+import { pipeInBatches } from '#platform/runtime/batched-pipe.ts'
 import { withDeadline } from '#platform/runtime/deadline.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { taskById, type TaskView } from '#model/task.ts'
@@ -191,7 +192,8 @@ export class TaskSessions {
     client.once('close', () => upstream.destroy())
     upstream.once('close', () => client.destroySoon())
     destroyWhenSilent(upstream, this.#context.deps.clock)
-    client.setNoDelay(true).pipe(upstream.setNoDelay(true)).pipe(client)
+    pipeInBatches(client.setNoDelay(true), upstream)
+    pipeInBatches(upstream.setNoDelay(true), client)
   }
 }
 

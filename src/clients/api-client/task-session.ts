@@ -98,7 +98,7 @@ export class TaskSession implements Disposable {
         const decoder = new LogFrameDecoder()
         try {
           for await (const chunk of stream) {
-            for (const frame of decoder.decode(chunk as Buffer)) await onOutput(frame)
+            for (const frame of decoder.decodePieces(chunk as Buffer)) await onOutput(frame)
           }
         } catch {
           throw this.#lost()

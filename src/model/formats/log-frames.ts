@@ -13,18 +13,32 @@ export interface LogFrame {
   readonly message: Uint8Array
 }
 
-/** Prefixes `message` with its frame header. */
-export function encodeLogFrame(stream: LogFrame['stream'], message: Uint8Array): Uint8Array {
-  const frame = new Uint8Array(headerBytes + message.length)
-  frame[0] = streamIds[stream]
-  new DataView(frame.buffer).setUint32(4, message.length)
-  frame.set(message, headerBytes)
-  return frame
+/** Returns the header of the frame for a message. */
+export function encodeFrameHeader({ stream, message }: LogFrame): Uint8Array {
+  const { length } = message
+  return Uint8Array.of(
+    streamIds[stream],
+    0,
+    0,
+    0,
+    length >>> 24,
+    length >>> 16,
+    length >>> 8,
+    length,
+  )
 }
 
-/** Decodes frames from chunks that may end anywhere. */
+/** Prefixes `message` with its frame header. */
+export const encodeLogFrame = (stream: LogFrame['stream'], message: Uint8Array): Uint8Array =>
+  concat([encodeFrameHeader({ stream, message }), message])
+
+/** Decodes frames from chunks that may end anywhere. Use only one of its methods. */
 export class LogFrameDecoder {
-  #pending: Uint8Array = new Uint8Array(0);
+  readonly #header = new DataView(new ArrayBuffer(headerBytes))
+  #filledBytes = 0
+  /** The bytes that are still to come of the current message. */
+  #missingBytes = 0
+  #pieces: Uint8Array[] = [];
 
   /**
    * Adds a chunk and yields the frames that are now complete.
@@ -32,22 +46,42 @@ export class LogFrameDecoder {
    * @throws Error if a frame exceeds 64 MiB, which means that the input is not in this format.
    */
   *decode(chunk: Uint8Array): Generator<LogFrame> {
-    this.#pending = this.#pending.length === 0 ? chunk : concat(this.#pending, chunk)
-    while (this.#pending.length >= headerBytes) {
-      const bytes = this.#pending
-      const end = headerBytes + new DataView(bytes.buffer, bytes.byteOffset).getUint32(4)
-      if (end > maxFrameBytes) throw new Error("the log is not in Docker's multiplexed format")
-      if (bytes.length < end) return
-      this.#pending = bytes.subarray(end)
-      const stream = bytes[0] === streamIds.stderr ? 'stderr' : 'stdout'
-      yield { stream, message: bytes.subarray(headerBytes, end) }
+    for (const piece of this.decodePieces(chunk)) {
+      if (this.#missingBytes > 0) this.#pieces.push(piece.message)
+      else if (this.#pieces.length === 0) yield piece
+      else yield { ...piece, message: concat([...this.#pieces.splice(0), piece.message]) }
+    }
+  }
+
+  /** Like `decode`, for output whose frames mean nothing. It yields each piece at once, and copies none. */
+  *decodePieces(chunk: Uint8Array): Generator<LogFrame> {
+    const header = this.#header
+    for (let at = 0; at < chunk.length;) {
+      if (this.#missingBytes === 0) {
+        header.setUint8(this.#filledBytes++, chunk[at++] ?? 0)
+        if (this.#filledBytes < headerBytes) continue
+        this.#filledBytes = 0
+        this.#missingBytes = header.getUint32(4)
+        if (headerBytes + this.#missingBytes > maxFrameBytes) {
+          throw new Error("the log is not in Docker's multiplexed format")
+        }
+        if (this.#missingBytes > 0 && at === chunk.length) return
+      }
+
+      const message = chunk.subarray(at, at + this.#missingBytes)
+      at += message.length
+      this.#missingBytes -= message.length
+      yield { stream: header.getUint8(0) === streamIds.stderr ? 'stderr' : 'stdout', message }
     }
   }
 }
 
-function concat(first: Uint8Array, second: Uint8Array): Uint8Array {
-  const joined = new Uint8Array(first.length + second.length)
-  joined.set(first)
-  joined.set(second, first.length)
+function concat(parts: readonly Uint8Array[]): Uint8Array {
+  const joined = new Uint8Array(parts.reduce((sum, { length }) => sum + length, 0))
+  let at = 0
+  for (const part of parts) {
+    joined.set(part, at)
+    at += part.length
+  }
   return joined
 }

@@ -23,7 +23,7 @@ import {
 import { advise, dataRemedies, type Remedy } from '#model/remedies.ts'
 import { toNodeError } from '#model/node-errors.ts'
 import { StreamRefusedError, type NodeStreams } from '../streams/node-streams.ts'
-import { openPipe } from '../streams/pipe.ts'
+import { createPipe, pipeCommand, type ProgramPipe } from '../streams/pipe.ts'
 import { isTargetFull, noRoomFault } from './full-target.ts'
 import { requireOpenSsh } from './program.ts'
 import { SftpFolder } from './sftp-folder.ts'
@@ -80,6 +80,13 @@ function faultCodeOf(error: unknown): FaultCode {
   return error.code === 'no-space' || isTargetFull(error) ? 'backup/full' : 'backup/failed'
 }
 
+/** Returns the fault for the failure to reach the store of the target at `address`. */
+export function storeFault(address: string, error: unknown): MeshError {
+  const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
+  const { text: reason, remedy } = toNodeError(error, `the target ${address} ${state}: `)
+  return new MeshError({ code: faultCodeOf(error), reason, ...advise(remedy) })
+}
+
 /** Builds the `Repository` through which a manager reaches a target directly. */
 export function toRepository(access: RepositoryAccess, streams: StreamOpener): Repository {
   const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
@@ -92,9 +99,7 @@ export function toRepository(access: RepositoryAccess, streams: StreamOpener): R
     const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
     const opening = streams.open(StoreNode, storeService, params, signal)
     return withDeadline(systemClock, storeTimeoutMs, () => opening).catch((error: unknown) => {
-      const state = error instanceof StreamRefusedError ? 'is not usable' : 'does not respond'
-      const { text: reason, remedy } = toNodeError(error, `the target ${address} ${state}: `)
-      throw new MeshError({ code: faultCodeOf(error), reason, ...advise(remedy) })
+      throw storeFault(address, error)
     })
   }
   return { ...repository, connect }
@@ -206,6 +211,7 @@ export interface ResticSettings extends AsyncDisposable {
    * itself.
    */
   readonly cut: AbortSignal | null
+  readonly onChannel: ProgramPipe['onChannel'] | undefined
 }
 
 /**
@@ -226,6 +232,7 @@ export async function prepareRestic(
   const args: string[] = []
   let sshLog: string | null = null
   let cut: AbortSignal | null = null
+  let pipe: ProgramPipe | undefined
   let job: ResticSettings['job'] = { hasNetwork: true }
   const env = {
     RESTIC_PASSWORD: repository.password,
@@ -240,9 +247,9 @@ export async function prepareRestic(
   } else if (address?.kind === 'sftp' && isWriting) {
     sshLog = await memoryFile('', files)
     const server = await connectSftp(address, repository, files, sshLog)
-    const pipe = files.use(await openPipe(async () => new SftpFolder(server).attach()))
-    args.push(...commandOption('sftp.command', pipe.command))
-    job = pipe.job
+    pipe = createPipe(async () => new SftpFolder(server).attach())
+    args.push(...commandOption('sftp.command', pipeCommand))
+    job = {}
   } else if (address?.kind === 'sftp') {
     sshLog = await memoryFile('', files)
     const keys = await sshFilesOf(repository, 'target', files)
@@ -252,14 +259,23 @@ export async function prepareRestic(
   } else {
     // It connects before restic starts, because restic would not report the reason of a refusal.
     const stream = await connectTo(repository, use, files, signal)
-    const pipe = files.use(await openPipe(() => Promise.resolve(stream)))
-    args.push(...commandOption('rclone.program', pipe.command))
-    job = pipe.job
+    pipe = createPipe(() => Promise.resolve(stream))
+    args.push(...commandOption('rclone.program', pipeCommand))
+    job = {}
     cut = pipe.cut
   }
 
   const kept = files.move()
-  return { args, env, sshLog, job, cut, [Symbol.asyncDispose]: () => kept.disposeAsync() }
+  const onChannel = pipe?.onChannel
+  return {
+    args,
+    env,
+    sshLog,
+    job,
+    cut,
+    onChannel,
+    [Symbol.asyncDispose]: () => kept.disposeAsync(),
+  }
 }
 
 /**

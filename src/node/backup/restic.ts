@@ -217,8 +217,11 @@ export class Restic {
   /** Rebuilds the index from the packs, and removes the index files that cannot be read. */
   async repairIndex(): Promise<void> {
     if (this.#repository.address === null) return this.#requestFromManager('repair')
-    await this.#clearLocks()
-    await this.rebuildIndex()
+    await this.rebuildIndex().catch(async (error: unknown) => {
+      if (!isFault(error, 'backup/locked')) throw error
+      await this.#clearLocks()
+      await this.rebuildIndex()
+    })
   }
 
   /** Like `repairIndex`, but it neither asks a manager nor removes a lock. */
@@ -513,7 +516,7 @@ export class Restic {
 
     const { path: restic, version } = (this.#program ??= await requireProgram('restic'))
     const isBackup = args[0] === 'backup'
-    // `init` connects twice, which the pipe of a confined program does not allow.
+    // `init` connects twice, which a pipe does not allow.
     const isWriting = args[0] !== 'init' && !args.includes('--no-lock')
     await using access = await prepareRestic(
       this.#repository,
@@ -559,6 +562,7 @@ export class Restic {
       env: { ...inheritedVariables(), ...env },
       job,
       onErrors,
+      onChannel: access.onChannel,
       output,
       maxOutputBytes,
       timeoutMs,

@@ -4,10 +4,10 @@ import { asData, MeshError } from '#mesh/base/mesh-error.ts'
 import { advise, namedRemedy, type Remedy } from '#model/remedies.ts'
 import { localRemedy } from '../host/system-traits.ts'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
-import { runProgram } from '#platform/runtime/run-program.ts'
+import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
 import { sparingTests, type TreeParts } from './exclusions.ts'
 
-interface CopyProgramOptions {
+interface CopyProgramOptions extends Pick<ProgramOptions, 'onChannel'> {
   readonly signal: AbortSignal
   /**
    * The files and the access to which the program is confined. Null for a run that reads no file of
@@ -40,12 +40,13 @@ export const copyFault = (reason: string, remedy?: Remedy): MeshError =>
 export async function runCopyProgram(
   program: keyof typeof packageOf,
   args: readonly string[],
-  { signal, job, onOutput, allowedCodes = [] }: CopyProgramOptions,
+  { signal, job, onOutput, onChannel, allowedCodes = [] }: CopyProgramOptions,
 ): Promise<void> {
   const output = (chunk: Buffer): void => onOutput?.(chunk.toString('latin1'))
   const { code, cause, ending, errors } = await runProgram(program, args, {
     signal,
     output,
+    onChannel,
     ...(job && { job }),
   })
   if (code === 0 || allowedCodes.includes(code ?? -1)) return

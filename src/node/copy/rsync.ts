@@ -1,7 +1,7 @@
 // The command lines of rsync for the passes of a copy, between two folders or two nodes.
 import { dirname } from 'node:path'
 import { isAtLeast } from '#model/backup/programs.ts'
-import type { ProgramPipe } from '../streams/pipe.ts'
+import { pipeCommand, type ProgramPipe } from '../streams/pipe.ts'
 import { blockBytes } from './block-patch.ts'
 import { excludingFilters, sparingFilters, sparingTests, type TreeParts } from './exclusions.ts'
 import { copyFault, runCopyProgram } from './programs.ts'
@@ -76,6 +76,9 @@ const fidelityFlags = ['-rlptgoDHAX', '--numeric-ids']
  */
 const labelFilters = ['--filter=-x security.selinux', '--filter=-x system.*']
 
+/** The source of a copy from another node. The pipe program needs an output that blocks. */
+const remoteSource = [timeoutFlag, '--blocking-io', '--rsh', pipeCommand, 'home:./']
+
 const hasList = (pass: CopyPass): boolean => pass === 'changed' || pass === 'changed-sparse'
 
 const partFlags = (pass: CopyPass, { excluded = [], spared = [] }: PassOptions): string[] => [
@@ -132,7 +135,7 @@ export async function runPass(
     ...(hasList(pass) && isRemote ? [blockFlag] : []),
     ...(isRemote ? labelFilters : []),
     ...(onProgress ? ['--info=progress2', '--no-human-readable'] : []),
-    ...(isRemote ? [timeoutFlag, '--rsh', source.pipe.command, 'home:./'] : [`${source.folder}/`]),
+    ...(isRemote ? remoteSource : [`${source.folder}/`]),
     `${to}/`,
   ]
 
@@ -141,9 +144,10 @@ export async function runPass(
     if (bytes !== undefined) onProgress?.(Number(bytes))
   }
   const allowedCodes = isLive ? liveCodes : []
-  const reach = isRemote ? source.pipe.job : { read: [source.folder, source.listPath ?? ''] }
-  const job = { access: 'copy', write: [linkTo ? dirname(to) : to], ...reach } as const
-  await runCopyProgram('rsync', args, { signal, job, onOutput, allowedCodes })
+  const read = isRemote ? [] : [source.folder, source.listPath ?? '']
+  const onChannel = isRemote ? source.pipe.onChannel : undefined
+  const job = { access: 'copy', write: [linkTo ? dirname(to) : to], read } as const
+  await runCopyProgram('rsync', args, { signal, job, onOutput, onChannel, allowedCodes })
 }
 
 /** Extracts the letters by which a client announces its protocol features, such as `iLsfxCIvu`. */

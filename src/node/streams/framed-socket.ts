@@ -6,6 +6,8 @@ import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'
 import { Watchdog, type Clock } from '#mesh/base/clock.ts'
 import { Fifo } from '#mesh/base/fifo.ts'
+import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
+import { readInPlace } from '#platform/runtime/read-in-place.ts'
 import { SendWindow, type InFlightFrame } from './send-window.ts'
 
 /** The connection has failed or ended early, or the peer cannot serve it yet. A later stream may work. */
@@ -22,7 +24,17 @@ const maxFrameBytes = 128 * 1024
 const maxUnreadBytes = 4 * 1024 * 1024
 /** Each frame counts for this much more, so that small frames cannot fill the memory. */
 const frameOverheadBytes = 512
-const maxUnreadPieces = 32_768
+const tlsRecordBytes = 16 * 1024
+/** How long an acknowledgement waits for further frames. It is small beside the delay that `SendWindow` allows. */
+const ackDelayMs = 4
+
+/** The write that is being sent. One without bytes is the end of the stream. */
+interface PendingWrite {
+  readonly chunks: Buffer[]
+  /** The total size of `chunks`. */
+  bytes: number
+  readonly done: (error?: Error) => void
+}
 
 /** A stream on an upgraded connection. It fails with `StreamInterruptedError` if that closes before the peer's end. */
 export class FramedSocket extends Duplex {
@@ -34,19 +46,16 @@ export class FramedSocket extends Duplex {
   /** The sizes of the frames that the peer's reader has not taken. */
   readonly #untaken = new Fifo<number>()
   #untakenBytes = 0
-  /**
-   * The write that is being sent, with its remaining bytes. `data` is null for the end of the
-   * stream.
-   */
-  #write: { data: Buffer | null; readonly done: (error?: Error) => void } | null = null
+  #write: PendingWrite | null = null
   #onFinished: (() => void) | null = null
 
   readonly #header = Buffer.alloc(headerBytes)
+  /** How much of `#frame`, or else of `#header`, has arrived. */
   #filledBytes = 0
-  /** The bytes that are still to come of the frame that is being received. */
-  #missingBytes = 0
-  /** The received pieces of frames that the reader has not taken yet. */
-  readonly #unread = new Fifo<{ readonly data: Buffer; readonly isLast: boolean }>()
+  /** The data of the frame that is being received. Null while a header is. */
+  #frame: Buffer | null = null
+  /** The frames that the reader has not taken yet. */
+  readonly #unread = new Fifo<Buffer>()
   #unreadBytes = 0
   #isReading = false
   #hasPeerEnded = false
@@ -56,7 +65,7 @@ export class FramedSocket extends Duplex {
    */
   #arrived = 0
   #taken = 0
-  #ackTimer: NodeJS.Immediate | null = null
+  #ackTimer: NodeJS.Timeout | null = null
 
   /**
    * Takes over an upgraded socket.
@@ -64,22 +73,23 @@ export class FramedSocket extends Duplex {
    * @param idleTimeoutMs - The stream ends after this long without data in either direction.
    */
   constructor(socket: Socket, clock: Clock, idleTimeoutMs: number) {
-    super()
+    super({ highWaterMark: 2 * maxFrameBytes })
     this.#socket = socket
     this.#clock = clock
     this.#idle = new Watchdog(clock, heartbeatMs, (idleMs) =>
       idleMs >= idleTimeoutMs ? this.#interrupt('the stream was idle') : this.#acknowledge(),
     )
     this.on('error', () => {})
-    socket
-      .on('data', (chunk: Buffer) => this.#receive(chunk))
-      .once('end', () => socket.destroy())
-      .once('close', () => this.#onClose())
+    socket.once('end', () => socket.destroy()).once('close', () => this.#onClose())
+    readInPlace(socket, tlsRecordBytes, (chunk) => this.#receive(chunk))
   }
 
-  override _write(data: Buffer, _encoding: string, done: () => void): void {
-    if (data.length === 0) return done()
-    this.#write = { data, done }
+  /** Sends small writes, such as the frames of HTTP/2, together. */
+  override _writev(batch: { chunk: Buffer }[], done: () => void): void {
+    const chunks = batch.map(({ chunk }) => chunk)
+    const bytes = chunks.reduce((sum, { length }) => sum + length, 0)
+    if (bytes === 0) return done()
+    this.#write = { chunks, bytes, done }
     this.#send()
   }
 
@@ -88,7 +98,7 @@ export class FramedSocket extends Duplex {
    * closes with unread acknowledgements drops its unsent data.
    */
   override _final(done: () => void): void {
-    this.#write = { data: null, done }
+    this.#write = { chunks: [], bytes: 0, done }
     this.#send()
   }
 
@@ -102,24 +112,25 @@ export class FramedSocket extends Duplex {
     // A writer that waits for the window would otherwise never get its callback.
     const waiting = this.#write
     this.#write = null
-    if (waiting?.data) waiting.done(error ?? new StreamInterruptedError('the stream was closed'))
+    if (waiting?.bytes) waiting.done(error ?? new StreamInterruptedError('the stream was closed'))
     done(error)
   }
 
   #send(): void {
     while (this.#write !== null) {
-      const { data, done } = this.#write
+      const write = this.#write
+      const isEnd = write.bytes === 0
       if (this.#socket.destroyed) {
-        if (data !== null) return this.#interrupt('the connection has closed')
+        if (!isEnd) return this.#interrupt('the connection has closed')
         this.#write = null
-        return done()
+        return write.done()
       }
 
       // The frame must fit both the congestion window and what the peer may hold unread.
       const available = Math.min(maxFrameBytes, this.#window.available(this.#clock.nowMs()))
-      const bytes = Math.min(available, data?.length ?? 0)
+      const bytes = Math.min(available, write.bytes)
       const cost = bytes + frameOverheadBytes
-      if (data !== null && (bytes === 0 || this.#untakenBytes + cost > maxUnreadBytes)) return
+      if (!isEnd && (bytes === 0 || this.#untakenBytes + cost > maxUnreadBytes)) return
 
       const header = Buffer.allocUnsafe(headerBytes)
       header.writeUInt32BE(bytes, header.writeUInt8(dataType))
@@ -128,16 +139,17 @@ export class FramedSocket extends Duplex {
       this.#untakenBytes += cost
       this.#idle.feed()
 
-      const isLast = data === null || bytes === data.length
-      if (isLast) this.#write = null
-      else this.#write.data = data.subarray(bytes)
-      if (data === null) this.#onFinished = done
+      write.bytes -= bytes
+      if (write.bytes === 0) this.#write = null
+      if (isEnd) this.#onFinished = write.done
 
       this.#socket.cork()
       this.#transmit(header)
-      // The writer may reuse its buffer after `done`. A failure closes the socket.
-      if (data !== null) {
-        this.#socket.write(data.subarray(0, bytes), isLast ? () => done() : undefined)
+      const pieces = takeBytes(write.chunks, bytes)
+      for (const [at, piece] of pieces.entries()) {
+        // The writer may reuse its buffers after `done`. A failure closes the socket.
+        const isLast = write.bytes === 0 && at === pieces.length - 1
+        this.#socket.write(piece, isLast ? () => write.done() : undefined)
       }
       this.#socket.uncork()
     }
@@ -148,22 +160,20 @@ export class FramedSocket extends Duplex {
     else if (this.#socket.writable) this.#socket.write(header)
   }
 
+  /** Collects whole frames, because TLS delivers 16 KiB at a time, and the reader pays for each chunk. */
   #receive(chunk: Buffer): void {
     for (let at = 0; at < chunk.length && !this.destroyed;) {
-      if (this.#missingBytes > 0) {
-        const piece = chunk.subarray(at, at + this.#missingBytes)
-        at += piece.length
-        this.#missingBytes -= piece.length
-        // A small piece must not keep a large chunk in memory.
-        this.#onData(
-          piece.length * 8 < chunk.length ? Buffer.from(new Uint8Array(piece).buffer) : piece,
-        )
-        continue
-      }
-      const bytes = chunk.copy(this.#header, this.#filledBytes, at)
+      const frame = this.#frame
+      const target = frame ?? this.#header
+      const bytes = chunk.copy(target, this.#filledBytes, at)
       at += bytes
-      this.#filledBytes = (this.#filledBytes + bytes) % headerBytes
-      if (this.#filledBytes === 0) this.#onHeader(this.#header)
+      this.#filledBytes += bytes
+      if (this.#filledBytes < target.length) return
+
+      this.#filledBytes = 0
+      this.#frame = null
+      if (frame === null) this.#onHeader(this.#header)
+      else this.#onData(frame)
     }
   }
 
@@ -174,31 +184,28 @@ export class FramedSocket extends Duplex {
     if (header[0] !== dataType || this.#hasPeerEnded || !fits) {
       return this.#interrupt('the peer has sent an invalid frame')
     }
-    this.#missingBytes = bytes
     if (bytes === 0) this.#onData(Buffer.alloc(0))
+    else this.#frame = Buffer.allocUnsafeSlow(bytes)
   }
 
   #onData(data: Buffer): void {
-    if (this.#unread.length >= maxUnreadPieces) {
-      return this.#interrupt('the peer sends too many pieces')
-    }
-    const isLast = this.#missingBytes === 0
     this.#idle.feed()
-    this.#unread.push({ data, isLast })
-    this.#unreadBytes += data.length + (isLast ? frameOverheadBytes : 0)
-    this.#arrived += Number(isLast)
+    this.#unread.push(data)
+    this.#unreadBytes += data.length + frameOverheadBytes
+    this.#arrived++
     this.#hasPeerEnded = data.length === 0
     // The reader may close the stream as soon as it sees the end.
     if (this.#hasPeerEnded) this.#acknowledge()
     else this.#acknowledgeSoon()
     this.#deliver()
+    countBufferGarbage(data.length)
   }
 
   #deliver(): void {
     while (this.#isReading && this.#unread.length > 0) {
-      const { data, isLast } = this.#unread.shift()
-      this.#unreadBytes -= data.length + (isLast ? frameOverheadBytes : 0)
-      this.#taken += Number(isLast)
+      const data = this.#unread.shift()
+      this.#unreadBytes -= data.length + frameOverheadBytes
+      this.#taken++
       this.#acknowledgeSoon()
       this.#isReading = false
       if (this.push(data.length === 0 ? null : data)) this.#isReading = true
@@ -208,11 +215,11 @@ export class FramedSocket extends Duplex {
   #acknowledgeSoon(): void {
     if (this.#arrived + this.#taken === 0) return
     if (this.#arrived + this.#taken > maxUnreadBytes / frameOverheadBytes) this.#acknowledge()
-    else this.#ackTimer ??= setImmediate(() => this.#acknowledge())
+    else this.#ackTimer ??= setTimeout(() => this.#acknowledge(), ackDelayMs)
   }
 
   #acknowledge(): void {
-    clearImmediate(this.#ackTimer ?? undefined)
+    clearTimeout(this.#ackTimer ?? undefined)
     this.#ackTimer = null
     const frame = Buffer.alloc(headerBytes, ackType)
     frame.writeUInt16BE(this.#taken, frame.writeUInt16BE(this.#arrived, 1))
@@ -254,4 +261,16 @@ export class FramedSocket extends Duplex {
   #interrupt(reason: string): void {
     this.destroy(new StreamInterruptedError(reason))
   }
+}
+
+/** Removes the first `bytes` from `chunks`, and returns them without a copy. */
+function takeBytes(chunks: Buffer[], bytes: number): Buffer[] {
+  const taken: Buffer[] = []
+  for (let missing = bytes; missing > 0;) {
+    const chunk = chunks.shift() as Buffer
+    if (chunk.length > missing) chunks.unshift(chunk.subarray(missing))
+    taken.push(chunk.length > missing ? chunk.subarray(0, missing) : chunk)
+    missing -= chunk.length
+  }
+  return taken
 }

@@ -201,8 +201,7 @@ export class NodeStreams implements Disposable {
       if (socket.destroyed) return receive(socket)
       receive(this.#frame(peer, socket))
     } catch (error) {
-      const code = refusalCodeOf(error)
-      const { text: message, remedy } = toNodeError(error)
+      const { code, message, remedy } = toRefusal(error)
       const body = JSON.stringify({ code, message, remedy })
       const fields = `content-length: ${Buffer.byteLength(body)}\r\nconnection: close`
       const status = code === 'temporary' ? 503 : 403
@@ -275,6 +274,12 @@ export class NodeStreams implements Disposable {
 function configure(socket: Socket): Socket {
   socket.allowHalfOpen = true
   return socket.setNoDelay(true).on('error', () => socket.destroy())
+}
+
+/** Converts the error of a handler to the refusal that its caller gets. */
+export function toRefusal(error: unknown): StreamRefusedError {
+  const { text, remedy } = toNodeError(error)
+  return new StreamRefusedError(text, refusalCodeOf(error), remedy)
 }
 
 /** Returns the code that the peer gets for the error of a handler. */

@@ -1,97 +1,83 @@
 // Joins programs to streams: a server by its standard input and output, and a client by the pipe
 // program, which it starts in place of ssh or rclone.
-import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { createServer, type Socket } from 'node:net'
-import { join } from 'node:path'
+import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import * as z from 'zod'
-import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
-import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
-import { entryScripts, productFiles } from '#platform/runtime/paths.ts'
+import { channelFd } from '#platform/kernel/sandbox/program-job.ts'
+import { pipeInBatches } from '#platform/runtime/batched-pipe.ts'
 import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.ts'
-import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
 
-/** A private unix socket, and the command line that connects to it. */
-export interface ProgramPipe extends AsyncDisposable {
-  /** For `rsync -e` and restic's `-o rclone.program=`. Both split it at spaces outside quotes. */
-  readonly command: string
-  /** What a confined client needs to start the pipe program, which it can then do once. */
-  readonly job: Required<Pick<ProgramJob, 'socket' | 'execute'>>
-  /** The latest rejection of `connect`, or failure of a stream. The client itself sees only that its input ends. */
+/**
+ * The pipe program. It sends its arguments as one line over the channel that it inherits, and then copies
+ * until either direction ends. It has no keys and chooses no destination.
+ */
+const pipeScript = [
+  'exec 4<&0 2>/dev/null',
+  `echo "$*" >&${channelFd}`,
+  `cat <&${channelFd} & reader=$!`,
+  `{ cat <&4 >&${channelFd}; kill $reader; } >&- & exec <&- >&-`,
+  'wait $reader',
+  'exit 0',
+].join('; ')
+
+/** For `rsync -e` and restic's `-o rclone.program=`. Both split it at spaces outside quotes. */
+export const pipeCommand = `/bin/sh -c '${pipeScript}' sh`
+
+/** The daemon's end of the pipe program, for one run of a client. */
+export interface ProgramPipe {
+  /** The `onChannel` of the client's run. The stream ends with that run. */
+  readonly onChannel: NonNullable<ProgramOptions['onChannel']>
+  /** The rejection of `connect`, or the failure of the stream. The client itself sees only that its input ends. */
   readonly error: unknown
-  /** Aborts if a stream ends before its client does. */
+  /** Aborts if the stream ends before its client does. */
   readonly cut: AbortSignal
 }
 
 const maxHeaderLength = 64 * 1024
-const maxConnections = 8
 const maxErrorLength = 2000
 
 /**
- * Opens a pipe. Disposal ends its streams.
+ * Creates a pipe.
  *
- * @param connect - Called for each start of the pipe program, with the arguments that the client has
- *   appended to `command`.
+ * @param connect - Called when the client starts the pipe program, with the words that it has appended
+ *   to `pipeCommand`.
  */
-export async function openPipe(
-  connect: (args: readonly string[]) => Promise<Duplex>,
-): Promise<ProgramPipe> {
-  const folder = await mkdtemp(temporaryPrefix('pipe'))
-  const path = join(folder, 'socket')
-  const clients = new Set<Socket>()
+export function createPipe(connect: (args: readonly string[]) => Promise<Duplex>): ProgramPipe {
   let error: unknown = null
   const cut = new AbortController()
-
-  const server = createServer({ allowHalfOpen: true }, (client) => {
-    clients.add(client.once('close', () => clients.delete(client)))
-    client.on('error', () => client.destroy())
-    readArguments(client)
-      .then(connect)
-      .then((stream) => stream.once('error', (cause) => (error = cause)))
-      .then((stream) => joinStreams(client, stream, cut))
-      .catch((cause: unknown) => {
-        // A confined client has a connection also if it fails before it starts the pipe program.
-        if (client.bytesRead > 0) error = cause
-        client.destroy()
-      })
-  })
-  server.maxConnections = maxConnections
-  await once(server.listen(path), 'listening')
-
-  const words = [process.execPath, '--no-warnings', entryScripts.pipe, path]
   return {
-    command: words.map((word) => (/\s/.test(word) ? `"${word}"` : word)).join(' '),
-    job: { socket: path, execute: [process.execPath, ...productFiles] },
+    onChannel(client) {
+      readArguments(client)
+        .then(connect)
+        .then((stream) => stream.once('error', (cause) => (error = cause)))
+        .then((stream) => joinStreams(client, stream, cut))
+        .catch((cause: unknown) => {
+          // A client may fail before it starts the pipe program.
+          if (client.bytesRead > 0) error = cause
+          client.destroy()
+        })
+    },
     cut: cut.signal,
     get error() {
       return error
     },
-    async [Symbol.asyncDispose]() {
-      server.close()
-      for (const client of clients) client.destroy()
-      await rm(folder, { recursive: true, force: true })
-    },
   }
 }
 
-/**
- * Reads the arguments with which the pipe program was started. The pipe program sends one line of
- * JSON, and more only after it has received one byte.
- */
+/** Reads the first line of the pipe program, and leaves the rest in the paused `client`. */
 function readArguments(client: Socket): Promise<string[]> {
-  const line = new Promise<string>((resolve, reject) => {
-    const chunks: Buffer[] = []
+  return new Promise((resolve, reject) => {
+    let line = ''
     const onData = (chunk: Buffer): void => {
-      chunks.push(chunk)
-      if (client.bytesRead > maxHeaderLength) client.destroy()
-      if (chunk.at(-1) !== 0x0a) return
+      const end = chunk.indexOf('\n')
+      line += chunk.toString('latin1', 0, end < 0 ? undefined : end)
+      if (line.length > maxHeaderLength) return void client.destroy()
+      if (end < 0) return
       client.off('data', onData).pause()
-      resolve(Buffer.concat(chunks).toString())
+      client.unshift(chunk.subarray(end + 1))
+      resolve(line.split(' '))
     }
     client.on('data', onData).once('close', () => reject(new Error('the pipe program has ended')))
   })
-  return line.then((text) => z.array(z.string()).parse(JSON.parse(text)))
 }
 
 function joinStreams(client: Socket, stream: Duplex, cut: AbortController): void {
@@ -107,11 +93,10 @@ function joinStreams(client: Socket, stream: Duplex, cut: AbortController): void
     return
   }
 
-  client.write('\n')
   client.once('close', () => stream.destroy())
   stream.once('close', () => client.destroySoon())
-  client.pipe(stream).pipe(client)
-  client.on('data', (chunk: Buffer) => countBufferGarbage(chunk.length))
+  pipeInBatches(client, stream)
+  stream.pipe(client)
 }
 
 /**

@@ -24,7 +24,7 @@ import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
-import { openPipe } from '../streams/pipe.ts'
+import { createPipe } from '../streams/pipe.ts'
 import { copyWithoutData, createFolderDirectory } from '../volumes/kept-folders.ts'
 import {
   isRealFolder,
@@ -520,9 +520,7 @@ export class IncomingTransfer {
     pass: CopyPass,
     more: Partial<Parameters<typeof runPass>[3]>,
   ): Promise<void> {
-    await using pipe = await openPipe((args) =>
-      this.#open(part, { step: pass, features: featuresOf(args) }),
-    )
+    const pipe = createPipe((args) => this.#open(part, { step: pass, features: featuresOf(args) }))
     const options = { ...more, signal: this.#signal }
     await runPass(pass, { pipe }, part.paths.incoming, options).catch((error: unknown) => {
       throw pipe.error ?? error

@@ -33,8 +33,6 @@ export const entrySources = {
   passwordThread: 'src/ingress/middleware/password-thread.ts',
   /** The process behind the Docker socket that tasks mount. */
   socketRelay: 'src/node/containers/socket-relay/main.ts',
-  /** The program through which rsync and restic reach another node. */
-  pipe: 'src/node/streams/main.ts',
   /** The process that pauses tasks for a backup, and thaws them. */
   backupPause: 'src/node/backup/run/pause-main.ts',
 } as const

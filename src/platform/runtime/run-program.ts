@@ -2,12 +2,14 @@
 
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { addAbortListener, once } from 'node:events'
+import type { Socket } from 'node:net'
 import { Readable, type Writable } from 'node:stream'
 import { afterRunning } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
-import type { JobProtections, ProgramJob } from '../kernel/sandbox/program-job.ts'
+import { channelFd, type JobProtections, type ProgramJob } from '../kernel/sandbox/program-job.ts'
 import { syscallArchitectures } from '../kernel/sandbox/raw-syscall.ts'
+import { pipeInBatches } from './batched-pipe.ts'
 import { entryScripts } from './paths.ts'
 import { systemClock } from './system-clock.ts'
 
@@ -23,6 +25,8 @@ export interface ProgramOptions {
   readonly output?: ((chunk: Buffer) => void) | Writable | undefined
   /** Also gets the error output, as it arrives. */
   readonly onErrors?: (text: string) => void
+  /** Gets the other end of a socket that the program has as `channelFd`. It is closed when the program exits. */
+  readonly onChannel?: ((channel: Socket) => void) | undefined
   /** More collected output than this stops the program. Default: 16 MiB. */
   readonly maxOutputBytes?: number | undefined
   /**
@@ -134,7 +138,7 @@ export async function runProgram(
   args: readonly string[],
   options: ProgramOptions = {},
 ): Promise<ProgramExit> {
-  const { signal, cwd, isBrief = false } = options
+  const { signal, cwd, onChannel, isBrief = false } = options
   const cache = options.job && launcherVariables()
   const env = { PATH: searchPath(), LC_ALL: 'C', ...cache, ...options.env }
   const path = isBrief ? name : await findProgram(name, env.PATH)
@@ -142,14 +146,22 @@ export async function runProgram(
   signal?.throwIfAborted()
   if (path === null) return notStarted('missing', `${name} is not installed`)
 
-  const [file = path, ...words] = [...prefix, ...launcherFor(options.job), path, ...args]
+  const job = options.job && { ...options.job, ...(onChannel && { hasChannel: true }) }
+  const [file = path, ...words] = [...prefix, ...launcherFor(job), path, ...args]
+  const stdio = Array<'pipe'>(onChannel ? channelFd + 1 : 3).fill('pipe')
   let child: ChildProcessWithoutNullStreams
   try {
-    child = spawn(file, words, { cwd, env, detached: !isBrief })
+    child = spawn(file, words, { cwd, env, stdio, detached: !isBrief })
     // Such a child emits its error, and has no pipes if descriptors were lacking.
     if (child.pid === undefined) await once(child, 'spawn')
   } catch (error) {
     return notStarted('not-started', `cannot start ${name}: ${errorMessage(error)}`)
+  }
+
+  if (onChannel) {
+    const channel = (child.stdio[channelFd] as Socket).on('error', () => {})
+    child.once('exit', () => channel.destroy())
+    onChannel(channel)
   }
 
   const { maxDaemonPauseMs } = options
@@ -201,10 +213,12 @@ async function awaitExit(
 ): Promise<ProgramExit> {
   using scope = new DisposableStack()
   let cause: ProgramExit['cause'] = null
+  let unpipe: (() => void) | undefined
   const stop = (reason: ProgramExit['cause']): void => {
     if (cause !== null) return
     cause = reason
-    child.stdout.unpipe().removeAllListeners('data').resume()
+    unpipe?.()
+    child.stdout.removeAllListeners('data').resume()
     child.kill(isBrief ? 'SIGKILL' : 'SIGINT')
     if (!isBrief) scope.use(setTimeout(() => killGroup(child.pid), killDelayMs))
   }
@@ -228,8 +242,8 @@ async function awaitExit(
     if ((bytes += chunk.length) > maxOutputBytes) stop('output-limit')
     else chunks.push(chunk)
   }
-  if (typeof output === 'object') child.stdout.pipe(output, { end: false })
-  else child.stdout.on('data', output ?? collect)
+  if (typeof output !== 'object') child.stdout.on('data', output ?? collect)
+  else unpipe = pipeInBatches(child.stdout as Socket, output, { end: false })
 
   // A program may end without reading its input, and a signal may be refused.
   for (const emitter of [child.stdin, child]) emitter.on('error', () => {})

@@ -1,6 +1,7 @@
-import type { Readable } from 'node:stream'
+import type { Readable, Writable } from 'node:stream'
 import { ReadStream, WriteStream } from 'node:tty'
 import { TaskSession } from '../../api-client/task-session.ts'
+import { flushBatch, writeInBatch } from '#platform/runtime/batched-pipe.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
 import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
@@ -89,15 +90,29 @@ export async function connectCommand(
   }
 
   io.exitOnClosedOutput()
-  const code = await command.run(
-    ({ stream, message }) =>
-      new Promise((resolve) => outputs[stream].write(message, () => resolve())),
-  )
+  let current = outputs.stdout
+  const code = await command
+    .run(async ({ stream, message }) => {
+      // Both outputs may be one file, which must get them in order.
+      if (outputs[stream] !== current) await flush(current)
+      current = outputs[stream]
+      if (!writeInBatch(current, message)) await flush(current)
+    })
+    .finally(() => flush(current))
   // 126 and 127 mean that the program did not start.
   if ([126, 127].includes(code) && settings.Cmd[0]?.includes(' ')) {
     io.err("try: leave out the quotes around the command, or use sh -c '…'\n")
   }
   if (code !== 0) throw new ExitStatus(code)
+}
+
+/** Resolves when an output has taken all that was written to it, or has failed. */
+function flush(output: Writable): Promise<void> {
+  flushBatch(output)
+  return new Promise((resolve) => {
+    if (output.writableLength === 0) resolve()
+    else output.write('', () => resolve())
+  })
 }
 
 const onHangUp = (): never => process.exit(129)

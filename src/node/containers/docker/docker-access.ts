@@ -243,7 +243,7 @@ export class DockerAccess implements CreatedAccess {
 async function* framesOf(socket: Socket, isTerminal: boolean): AsyncGenerator<LogFrame> {
   const decoder = new LogFrameDecoder()
   for await (const chunk of readToEnd(socket)) {
-    yield* isTerminal ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decode(chunk)
+    yield* isTerminal ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decodePieces(chunk)
   }
 }
 

@@ -2,29 +2,19 @@
 // `ProgramJob` as JSON. It confines its main thread, and executes the program in its place. Without a
 // program, it prints the `JobProtections`. It loads little, because tasks wait for a final copy.
 
-import {
-  existsSync,
-  openSync,
-  readFileSync,
-  realpathSync,
-  statSync,
-  writeFileSync,
-  writeSync,
-} from 'node:fs'
+import { existsSync, openSync, realpathSync, statSync, writeFileSync, writeSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { dirname, join } from 'node:path'
 import { errorMessage, orNull } from '#mesh/base/mesh-error.ts'
 import { changeUser, limitCapabilities, withFileAccessOf } from './credentials.ts'
 import { landlockAbi, restrictPaths } from './landlock.ts'
 import { closedFolderAbove, enterMountNamespace, exposeOnly, writeOnlyTo } from './mounts.ts'
-import { capabilitiesByAccess, socketVariable } from './program-job.ts'
+import { capabilitiesByAccess, channelFd } from './program-job.ts'
 import type { JobProtections, ProgramJob } from './program-job.ts'
 import { keepAcrossExec, rawSyscall, unlessRefused } from './raw-syscall.ts'
 import { filterProgramSyscalls } from './seccomp.ts'
 
-const AF_UNIX = 1
 const CLONE_NEWUTS = 0x400_0000
-const SOCK_STREAM = 1
 const PR_SET_PDEATHSIG = 1
 const SIGINT = 2
 
@@ -60,12 +50,12 @@ try {
   const args = words.map((word) =>
     word.replaceAll(/\/proc\/\d+\/fd\/\d+/g, (it) => passed.get(it) ?? it),
   )
-  const env = { ...process.env, ...(job.socket && { [socketVariable]: connectTo(job.socket) }) }
+  if (job.hasChannel) keepAcrossExec(channelFd)
   // Under memory pressure, the kernel should end the program before the daemon, whose score it has inherited.
   orNull(() => writeFileSync('/proc/self/oom_score_adj', '0'))
   const protections = confine()
   if (program === undefined) writeSync(1, JSON.stringify(protections))
-  else process.execve?.(program, [program, ...args], env)
+  else process.execve?.(program, [program, ...args], process.env)
 } catch (error) {
   writeSync(2, `cannot confine ${program}: ${errorMessage(error)}\n`)
   process.exitCode = 126
@@ -86,18 +76,6 @@ function passDescriptor(path: string): string {
 
 function isDescriptor(path: string): boolean {
   return /^\/proc\/\d+\/fd\/\d+$/.test(path)
-}
-
-/**
- * Connects to a unix socket, and returns the number of the descriptor, which the program inherits.
- */
-function connectTo(path: string): string {
-  const fd = rawSyscall('socket', AF_UNIX, SOCK_STREAM, 0)
-  const address = Buffer.alloc(110)
-  address.writeUInt16LE(AF_UNIX)
-  address.write(path, 2)
-  rawSyscall('connect', fd, address, address.length)
-  return String(fd)
 }
 
 /** Applies every protection that the kernel has. */
@@ -122,7 +100,7 @@ function confine(): JobProtections {
     canRestrict &&
     restrictPaths({
       read: [...systemFiles, ...(hasNetwork ? networkPaths() : []), ...read],
-      execute: [...programFolders, ...programs, ...execute, ...(job.socket ? nodeLibraries() : [])],
+      execute: [...programFolders, ...programs, ...execute],
       device: devices,
       tree: write,
     }) > 0
@@ -146,14 +124,6 @@ function filesOf(path: string): string[] {
   const real = realpathSync(path)
   const libraries = dirname(real).endsWith('/bin') ? [join(real, '../../lib')] : []
   return [path, real, ...libraries].filter((it) => existsSync(it))
-}
-
-/**
- * Returns the shared libraries that this Node has loaded. A job with a `socket` needs them, because
- * the socket's client is a script of this Node.
- */
-function nodeLibraries(): string[] {
-  return [...new Set(readFileSync('/proc/self/maps', 'utf8').match(/\/.*\.so(?:\.\d+)*$/gm))]
 }
 
 function networkPaths(): string[] {

@@ -46,11 +46,8 @@ export interface ProgramJob {
   readonly execute?: readonly string[]
   /** Whether the program may use TCP and UDP, look up names, and read the trusted roots. */
   readonly hasNetwork?: boolean
-  /**
-   * The path of a unix socket, to which the program inherits one connection. The program can open
-   * none itself.
-   */
-  readonly socket?: string
+  /** Whether the program inherits `channelFd`. It can open no unix socket itself. `runProgram` sets this. */
+  readonly hasChannel?: boolean
   /**
    * The host name that the program sees, of at most 64 bytes. Without `CAP_SYS_ADMIN` it sees the
    * machine's name.
@@ -58,8 +55,8 @@ export interface ProgramJob {
   readonly hostname?: string | undefined
 }
 
-/** The environment variable with the descriptor of the connection to `ProgramJob.socket`. */
-export const socketVariable = 'MESH_SOCKET_FD'
+/** The descriptor of a program's socket to the daemon, if it has one. */
+export const channelFd = 3
 
 /** The protections that the kernel has applied, besides `no_new_privs` and the capabilities. */
 export interface JobProtections {

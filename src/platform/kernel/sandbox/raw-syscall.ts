@@ -15,7 +15,6 @@ const numbers = {
   capset: [126, 91],
   clone: [56, 220],
   clone3: [435, 435],
-  connect: [42, 203],
   fanotify_init: [300, 262],
   fcntl: [72, 25],
   fork: [57, null],

@@ -143,11 +143,34 @@ test('a restore first tries to repair the index, but not on a read-only target',
 test('a prune whose dry run fails repairs the index, and tries again', async (t) => {
   const calls = fakeRestic(
     t,
-    'case $2 in unlock) : >"$0.ok";; esac; [ -e "$0.ok" ] && echo "used: 3 blobs"',
+    'case $2 in rebuild-index) : >"$0.ok";; esac; [ -e "$0.ok" ] && echo "used: 3 blobs"',
   )
   await resticOf(repository).forget(['0123abcd'])
   const commands = calls().match(/forget|rebuild-index|check/g)
   assert.deepEqual(commands, ['forget', 'rebuild-index', 'forget', 'forget'])
+})
+
+test('a repair looks for abandoned locks only if a lock has stopped it', async (t) => {
+  const script = 'case $2 in unlock) : >"$0.ok";; esac; [ -e "$0.ok" ] || exit 11'
+  const calls = fakeRestic(t, script, '0.18.1')
+  for (const _ of [1, 2]) await resticOf(repository).repairIndex()
+  const commands = calls().match(/rebuild-index|unlock/g)
+  assert.deepEqual(commands, ['rebuild-index', 'unlock', 'rebuild-index', 'rebuild-index'])
+})
+
+test('restic is asked for its version once, and again after it was replaced', async (t) => {
+  fakeRestic(t, null)
+  const path = join(process.env['PATH'] ?? '', 'restic')
+  const install = (version: string): void => {
+    const script = `#!/bin/sh\n[ "$1" = version ] || exit 0\necho >>"$0.asked"; echo restic ${version}`
+    writeFileSync(path, script, { mode: 0o755 })
+  }
+  install('0.14.0')
+  for (const _ of [1, 2, 3]) await resticOf(repository).exists()
+  assert.equal(readFileSync(`${path}.asked`, 'utf8'), '\n')
+
+  install('0.9.6')
+  await assert.rejects(resticOf(repository).exists(), /too old/)
 })
 
 for (const [version, reason] of [

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import type { Duplex } from 'node:stream'
+import { PassThrough, type Duplex } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
@@ -11,7 +10,8 @@ import { dataRemedies } from '#model/remedies.ts'
 import { copyFault } from '#node/copy/programs.ts'
 import { StreamInterruptedError } from '#node/streams/framed-socket.ts'
 import { StreamRefusedError, type NodeStreams } from '#node/streams/node-streams.ts'
-import { openPipe, serveProgram } from '#node/streams/pipe.ts'
+import { createPipe, pipeCommand, serveProgram } from '#node/streams/pipe.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { StreamNetwork } from '#test/support/fakes/node-streams.ts'
@@ -20,23 +20,49 @@ const one = nodeId('one')
 const two = nodeId('two')
 const { signal } = new AbortController()
 
-test('the pipe program reaches a program on another node, and passes the end of its input', async () => {
+test('the pipe program reaches a program on another node, and ends with its output', async () => {
   using network = new StreamNetwork()
   const client = await network.add(one)
   const server = await network.add(two)
   const requests: unknown[] = []
   server.serve('transfer', async ({ peer, params }) => {
     requests.push({ peer, params })
-    return (stream) => void serveProgram(stream, 'sha256sum', [])
+    return (stream) => void serveProgram(stream, 'sh', ['-c', 'head -c 4194304 | sha256sum'])
   })
-  await using pipe = await openPipe((args) =>
-    client.open(two, 'transfer', { a: args.join() }, signal),
-  )
-  const child = spawn('sh', ['-c', `${pipe.command} x 'y &z'`])
+  const pipe = createPipe((args) => client.open(two, 'transfer', { a: args.join() }, signal))
   const data = randomBytes(4 * 1024 * 1024)
-  child.stdin.end(data)
-  assert.equal(await text(child.stdout), `${createHash('sha256').update(data).digest('hex')}  -\n`)
-  assert.deepEqual(requests, [{ peer: one, params: { a: 'x,y &z' } }])
+  const input = new PassThrough()
+  input.write(data)
+  const options = { input, onChannel: pipe.onChannel }
+  const { code, output } = await runProgram('sh', ['-c', `${pipeCommand} x 'y&z'`], options)
+  assert.deepEqual(
+    [code, String(output)],
+    [0, `${createHash('sha256').update(data).digest('hex')}  -\n`],
+  )
+  assert.deepEqual(requests, [{ peer: one, params: { a: 'x,y&z' } }])
+})
+
+test('the pipe program ends with its input, and its stream then closes', async () => {
+  using network = new StreamNetwork()
+  const { near } = await openPair(network)
+  const { onChannel } = createPipe(async () => near)
+  assert.equal((await runProgram('sh', ['-c', pipeCommand], { onChannel })).code, 0)
+  await waitFor('the stream closes', () => near.destroyed)
+})
+
+test('writes that are sent together arrive in order, wherever a frame cuts them', async () => {
+  using network = new StreamNetwork()
+  const { near, far } = await openPair(network)
+  const chunks = Array.from({ length: 100 }, (_, at) => randomBytes(at % 2 ? 16_384 : at))
+  far.cork()
+  for (const chunk of chunks) far.write(chunk)
+  far.end()
+  const received: Buffer[] = []
+  await once(
+    near.on('data', (chunk: Buffer) => received.push(chunk)),
+    'end',
+  )
+  assert.ok(Buffer.concat(received).equals(Buffer.concat(chunks)))
 })
 
 test('a handler refuses with its reason, and a removed node reaches no handler', async () => {

@@ -1,0 +1,55 @@
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
+import { PassThrough, Writable } from 'node:stream'
+import { test } from 'node:test'
+import { pipeInBatches, writeInBatch } from '#platform/runtime/batched-pipe.ts'
+import { waitFor } from '#test/support/eventually.ts'
+
+const chunk = Buffer.alloc(16 * 1024)
+
+/** Returns a destination, and the size of each of its writes. */
+function recorder(): [Writable, number[]] {
+  const sizes: number[] = []
+  const writev = (batch: { chunk: Buffer }[], done: () => void): void => {
+    sizes.push(Buffer.concat(batch.map((it) => it.chunk)).length)
+    done()
+  }
+  return [new Writable({ writev }), sizes]
+}
+
+test('a keystroke leaves at once, and bulk data in few writes, of which the last needs no further data', async () => {
+  const [to, sizes] = recorder()
+  writeInBatch(to, Buffer.from('a'))
+  assert.deepEqual(sizes, [1])
+
+  for (let count = 0; count < 33; count++) writeInBatch(to, chunk)
+  await waitFor('the last batch leaves', () => to.writableLength === 0)
+  assert.deepEqual(sizes, [1, 16 * chunk.length, 16 * chunk.length, chunk.length])
+})
+
+/** Returns a socket whose peer sends `data` and ends. */
+async function socketWith(data: Buffer): Promise<Socket> {
+  const server = createServer((peer) => peer.end(data, () => server.close()))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return connect((server.address() as AddressInfo).port, '127.0.0.1')
+}
+
+test('a destination that stays open has all data when the source has ended', async () => {
+  const [to, sizes] = recorder()
+  const from = await socketWith(chunk)
+  pipeInBatches(from, to, { end: false })
+  await once(from, 'end')
+  assert.deepEqual([sizes.reduce((sum, size) => sum + size), to.writable], [chunk.length, true])
+})
+
+test('a destination that does not read pauses the source, and later gets everything, also what had arrived', async () => {
+  const data = randomBytes(8 * 2 ** 20)
+  const [from, to] = [await socketWith(data), new PassThrough()]
+  await once(from, 'readable')
+  pipeInBatches(from, to)
+  await waitFor('the source is paused', () => from.isPaused() && to.writableLength > 0)
+  assert.ok(to.writableLength <= 2 ** 20)
+  assert.ok(Buffer.concat(await to.toArray()).equals(data))
+})
