@@ -20,7 +20,7 @@ import { inheritedFlags, saveSettings, settingWarnings } from './config/saved-se
 import { systemAddressHost } from '#node/addresses/address-host.ts'
 import { FloatingAddresses, maxHandOverMs } from '#node/addresses/floating-addresses.ts'
 import { repositoryPassword } from '#node/backup/repository.ts'
-import { serveBackupStore } from '#node/backup/store.ts'
+import { BackupStore } from '#node/backup/store.ts'
 import { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { DockerdSettingsReader } from '#node/containers/dockerd-settings.ts'
 import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/container-process.ts'
@@ -409,7 +409,7 @@ async function startTasks(context: AfterDataPlane) {
   const images = startImages(config.dataDir, { node, store, streams, disk, log })
   scope.use(shutdown.withDeadline('images', images))
   const parts = { config, runtime, node, store, ingress, streams, images, pausedForBackup, log }
-  scope.use(serveBackupStore({ ...shared, streams, dataDir: config.dataDir }))
+  const backupStore = scope.use(new BackupStore({ ...shared, streams, dataDir: config.dataDir }))
 
   const agent = await startAgent({
     ...parts,
@@ -431,7 +431,14 @@ async function startTasks(context: AfterDataPlane) {
   tables.start()
 
   const sessionTasks = () => context.usage.reporter.sessionTasks.values()
-  const backups = startBackups({ ...parts, docker, agent, sessionTasks, blobs: images.blobs })
+  const backups = startBackups({
+    ...parts,
+    backupStore,
+    docker,
+    agent,
+    sessionTasks,
+    blobs: images.blobs,
+  })
   scope.use(shutdown.withDeadline('backups', backups))
   scope.use(
     shutdown.withDeadline('transfers', startTransfers({ ...parts, docker, agent, backups })),

@@ -21,6 +21,7 @@ import { RepositoryLocks } from '#node/backup/restic-locks.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { BackupRunner, type BackupRunnerDeps } from '#node/backup/run/backup-runner.ts'
 import { DockerVolumeEngine } from '#node/backup/run/volume-engine.ts'
+import type { BackupStore } from '#node/backup/store.ts'
 import { listFolders, removeLocks } from '#node/backup/target-session.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
@@ -39,6 +40,7 @@ export interface StartBackupsOptions {
   readonly node: MeshNode
   readonly store: ClusterStore
   readonly streams: NodeStreams
+  readonly backupStore: BackupStore
   readonly blobs: ClusterBlobs
   readonly agent: Pick<RunningAgent, 'taskAccess' | 'pulls' | 'volumes' | 'refreshVolume'>
   /** Lists the ids of the tasks that have an open command or forwarded port. */
@@ -79,7 +81,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
     open(reachFolder(options, target, folder), signal)
 
   const docker = { client, dataDir, cluster: clusterId, node: self, clock, paused, pulls }
-  scope.use(serveBackupProxy({ ...shared, streams, locks }))
+  scope.use(serveBackupProxy({ ...shared, streams, locks, store: options.backupStore }))
   const engine = volumes === undefined ? null : new DockerVolumeEngine({ ...docker, volumes })
   const runner = new BackupRunner({
     ...shared,

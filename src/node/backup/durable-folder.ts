@@ -1,6 +1,7 @@
 // Puts a repository's files on the disk of a target. rclone flushes nothing and writes under the final
 // name, and restic flushes nothing over SFTP (test/findings/sftp-uploads-are-not-flushed.sh).
 import { constants, lstat, mkdir, open, rename, rm, stat } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Writable, type Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
@@ -18,6 +19,17 @@ export interface DurableFolder {
   remove(path: string): Promise<void>
   /** Creates a file with its folders, and fails unless `body` has `bytes`. Only a local folder has this. */
   readonly write?: (path: string, body: Readable, bytes: number) => Promise<void>
+  /** Opens a regular file of the folder's owner, and follows no link. Only a local folder has this. */
+  readonly open?: (path: string) => Promise<StoredFile>
+  /** Gets the reason why a change of the folder has failed. */
+  readonly onError?: (reason: string) => void
+}
+
+/** An open file of a repository. */
+export interface StoredFile extends AsyncDisposable {
+  readonly bytes: number
+  /** Reads from `position` into `buffer`, and returns the part that it has filled. */
+  read(buffer: Buffer, position: number): Promise<Buffer>
 }
 
 /** Ends the name of a file that is being uploaded. restic ignores a name that is no id. */
@@ -56,6 +68,7 @@ export async function commitRemoval(folder: DurableFolder, path: string): Promis
  */
 const flushes = new SerialQueue()
 const writes = new SerialQueue()
+const reads = new SerialQueue()
 
 /** Returns the `DurableFolder` for a path on this node's own disk. */
 export function localFolder(root: string): DurableFolder {
@@ -76,7 +89,34 @@ export function localFolder(root: string): DurableFolder {
     },
     remove: (path) => rm(join(root, path), { force: true }),
     write: (...args) => writeAsOwner(root, ...args),
+    open: (path) => openAsOwner(root, path),
   }
+}
+
+const folderFlags = constants.O_DIRECTORY | constants.O_NOFOLLOW
+
+/** Returns the path of an entry of an open folder. No part of it can be swapped for a link. */
+const pathIn = ({ fd }: FileHandle, name: string): string => `/proc/self/fd/${fd}/${name}`
+
+/** Opens a file that rclone could read itself, so that nothing which it has put there reveals another. */
+async function openAsOwner(root: string, path: string): Promise<StoredFile> {
+  await using scope = new AsyncDisposableStack()
+  let parent = scope.use(await open(root, constants.O_DIRECTORY))
+  const owner = await parent.stat()
+  for (const name of dirname(path).split('/')) {
+    parent = scope.use(await open(pathIn(parent, name), folderFlags))
+  }
+
+  const flags = constants.O_NOFOLLOW | constants.O_NONBLOCK
+  const file = scope.use(await open(pathIn(parent, basename(path)), flags))
+  const found = await file.stat()
+  if (!found.isFile() || found.uid !== owner.uid) throw new Error(`${path} is no file of the store`)
+
+  const read = async (buffer: Buffer, position: number): Promise<Buffer> => {
+    const { bytesRead } = await reads.run(() => file.read(buffer, { position }))
+    return buffer.subarray(0, bytesRead)
+  }
+  return Object.assign(scope.move(), { bytes: found.size, read })
 }
 
 /**
@@ -103,7 +143,7 @@ async function writeAsOwner(
   }
   for (const name of dirname(path).split('/')) {
     await mkdir(join(parent, name), { recursive: true })
-    await enter(name, constants.O_DIRECTORY | constants.O_NOFOLLOW)
+    await enter(name, folderFlags)
   }
   const file = await enter(basename(path), 'wx')
 

@@ -12,20 +12,22 @@ import { accessTo, allowedUse, type FolderUse } from '#model/backup/planning/gra
 import { addLimits, classifyRequest } from '#model/backup/proxy-rules.ts'
 import type { AddedFileType, ProxyRequest } from '#model/backup/proxy-rules.ts'
 import { deadline, withDeadline } from '#platform/runtime/deadline.ts'
-import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
+import { toRefusal, type NodeStreams, type StreamRequest } from '../streams/node-streams.ts'
 import { relayRequest, respondEmpty, serveRequests } from './relay.ts'
 import { proxyService, proxyTimeoutMs, repairTimeoutMs, repositoryPassword } from './repository.ts'
-import { toRepository } from './repository.ts'
+import { storeFault, toRepository } from './repository.ts'
 import { interruption } from './restic-errors.ts'
 import type { RepositoryLocks } from './restic-locks.ts'
 import { Restic } from './restic.ts'
+import type { BackupStore } from './store.ts'
 import { checkTarget, openTargetSession } from './target-session.ts'
 import type { FileNames, TargetSession } from './target-session.ts'
 import { noRoomFault } from './full-target.ts'
 
 /** What the proxy needs of the daemon. */
 export interface BackupProxyDeps extends DriverDeps {
-  readonly node: Pick<MeshNode, 'barrier' | 'leader'>
+  readonly node: Pick<MeshNode, 'self' | 'barrier' | 'leader'>
+  readonly store: Pick<BackupStore, 'open'>
   readonly streams: Pick<NodeStreams, 'serve' | 'open'>
   readonly catalog: () => CatalogReader
   readonly locks: Pick<RepositoryLocks, 'hostname' | 'lease' | 'clear'>
@@ -119,9 +121,15 @@ async function admit(
   const onFull = (reason: string): void => {
     if (run !== undefined) filled.set(`${run}/${target}`, reason)
   }
-  const upstream = scope.use(
-    await openTargetSession(repository, run ? 'add' : 'read', limit.signal, onFull),
-  )
+  const openUpstream = (isAdding: boolean, signal: AbortSignal): Promise<TargetSession> => {
+    if (access.StoreNode !== node.self) {
+      return openTargetSession(repository, isAdding ? 'add' : 'read', signal, onFull)
+    }
+    return deps.store.open(access.Repository, isAdding, signal).catch((error: unknown) => {
+      throw storeFault(access.Address, toRefusal(error))
+    })
+  }
+  const upstream = scope.use(await openUpstream(run !== undefined, limit.signal))
   // restic would report only a status, so the reason why a target is unusable is found here.
   const locks = await checkTarget(upstream, repository, 'locks', limit.signal)
   if (run && (locks.size > 0 || (await upstream.statusOf('HEAD', '/config')) !== 200)) {
@@ -148,7 +156,7 @@ async function admit(
   scope.move()
   const session = new ProxySession(
     upstream,
-    (signal) => openTargetSession(repository, 'read', signal),
+    (signal) => openUpstream(false, signal),
     { isAllowed, mayAdd: run ? mayAdd : () => false, lease },
     deps,
   )

@@ -5,7 +5,8 @@ import { performServerHandshake } from 'node:http2'
 import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { Writable, type Duplex } from 'node:stream'
 import { describeFault } from '#mesh/base/mesh-error.ts'
-import { commitFile, commitRemoval, uploadSuffix } from './durable-folder.ts'
+import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
+import { commitFile, commitRemoval, uploadSuffix, type StoredFile } from './durable-folder.ts'
 import { responseOf, sessionOptions, widenWindow, type TargetSession } from './target-session.ts'
 
 const batchBytes = 512 * 1024
@@ -56,8 +57,14 @@ export async function relayRequest(
   const isUpload = method === 'POST'
   const suffix = folder && isUpload ? `-${randomBytes(6).toString('hex')}${uploadSuffix}` : ''
   const file = path.slice(1).replace(/^data\/(..)/, 'data/$1/$1')
-  const discard = async (): Promise<void> => folder?.remove(file + suffix).catch(() => {})
-  const fail = (error: unknown) => discard().then(() => Promise.reject(error))
+  const discard = async (): Promise<void> => {
+    if (isUpload) await folder?.remove(file + suffix).catch(() => {})
+  }
+  const fail = async (error: unknown): Promise<never> => {
+    await discard()
+    folder?.onError?.(describeFault(error))
+    throw error
+  }
 
   // Packs are nearly all of the data. A second HTTP/2 hop to rclone would double a store's CPU time.
   const isPackUpload = isUpload && file.startsWith('data/')
@@ -66,6 +73,13 @@ export async function relayRequest(
     await commitFile(folder, file + suffix, file).catch(fail)
     respondEmpty(request, 200)
     return 200
+  }
+
+  if (method === 'GET' && file.startsWith('data/') && folder?.open) {
+    // rclone answers for a pack that cannot be opened, and for a range that the pack lacks.
+    await using pack = await folder.open(file).catch(() => null)
+    const range = pack && rangeOf(head.range, pack.bytes)
+    if (pack && range) return await sendFile(request, pack, range)
   }
 
   const fields = pick(head, isUpload ? ['content-length'] : ['range'])
@@ -81,13 +95,60 @@ export async function relayRequest(
     upstream.resume()
     await (status === 200 ? commitFile(folder, file + suffix, file).catch(fail) : discard())
   }
-  if (folder && method === 'DELETE' && status === 200) await commitRemoval(folder, file)
+  if (folder && method === 'DELETE' && status === 200) await commitRemoval(folder, file).catch(fail)
 
   // rclone 1.60 reports a failed listing as 404, which restic would take for an empty folder.
   const isFailedListing = path.endsWith('/') && status !== 200
   if (!status || isFailedListing) respondEmpty(request, 502)
   else if (isUpload || method === 'DELETE') respondEmpty(request, status)
   else download(request, upstream, response, method)
+  return status
+}
+
+/** The bytes of a file that a request asks for. `end` is the first that is not included. */
+interface ByteRange {
+  readonly start: number
+  readonly end: number
+  readonly isRequested: boolean
+}
+
+/** Reads a `Range` field as restic sends it. Null for any other, and unless the file has all of the range. */
+function rangeOf(field: string | undefined, bytes: number): ByteRange | null {
+  const [, first, last] = /^bytes=(\d+)-(\d*)$/.exec(field ?? 'bytes=0-') ?? []
+  const start = Number(first)
+  const end = last ? Number(last) + 1 : bytes
+  return start < end && end <= bytes ? { start, end, isRequested: field !== undefined } : null
+}
+
+/**
+ * Responds with a part of a file, and returns the status.
+ *
+ * @throws If the file cannot be read.
+ */
+async function sendFile(
+  request: ServerHttp2Stream,
+  file: StoredFile,
+  { start, end, isRequested }: ByteRange,
+): Promise<number> {
+  const status = isRequested ? 206 : 200
+  if (request.destroyed || request.closed) return 0
+  const range = isRequested && { 'content-range': `bytes ${start}-${end - 1}/${file.bytes}` }
+  request.resume().respond({ ':status': status, 'content-length': end - start, ...range })
+
+  // A write may never call back after its stream has closed.
+  let wake = (): void => {}
+  request.once('close', () => wake())
+  const buffer = Buffer.allocUnsafeSlow(Math.min(batchBytes, end - start))
+  for (let at = start; at < end;) {
+    const data = await file.read(buffer.subarray(0, end - at), at)
+    if (data.length === 0) throw new Error('a pack has become shorter')
+    if (request.destroyed || request.closed) return 0
+    await new Promise<unknown>((resolve) => request.write(data, (wake = () => resolve(null))))
+    at += data.length
+    // HTTP/2 copies what it sends over a stream.
+    countBufferGarbage(data.length)
+  }
+  request.end()
   return status
 }
 

@@ -42,109 +42,130 @@ const roleTimeoutMs = 3000
 /** The user and group of a repository's files. Neither useradd nor systemd assigns this id. */
 const storeId = 61_100
 
-/** Serves repositories to managers. */
-export function serveBackupStore(deps: BackupStoreDeps): Disposable {
-  const taken = new Map<string, Promise<void>>()
-  const filled = new QuickLRU<string, true>({ maxSize: 1024, maxAge: filledMemoryMs })
-  return deps.streams.serve(storeService, (request) => admit(deps, taken, filled, request))
-}
+/** Serves this node's repositories to managers: to others on a stream, and to its own proxy directly. */
+export class BackupStore implements Disposable {
+  readonly #deps: BackupStoreDeps
+  readonly #service: Disposable
+  /** Beside the data directory, because operators empty that one to let a node join again. */
+  readonly #root: string
+  /** By folder: the cleanup before this daemon's first use of it. */
+  readonly #taken = new Map<string, Promise<void>>()
+  /**
+   * The repositories whose backup was cut for lack of space. A cut session cannot carry a reason, so
+   * the next one is refused with it.
+   */
+  readonly #filled = new QuickLRU<string, true>({ maxSize: 1024, maxAge: filledMemoryMs })
 
-/**
- * Checks a manager's request, prepares the repository's folder, and returns the function that
- * serves the stream.
- *
- * @param taken - By folder: the cleanup before this daemon's first use of it.
- * @param filled - The repositories whose backup was cut for lack of space. A cut stream cannot carry a
- *   reason, so the next one is refused with it.
- */
-async function admit(
-  deps: BackupStoreDeps,
-  taken: Map<string, Promise<void>>,
-  filled: QuickLRU<string, true>,
-  { peer, params, signal }: StreamRequest,
-): Promise<(stream: Duplex) => void> {
-  const { view, dataDir, clock, log } = deps
-  const { repository = '', adds } = params
-  const isManager = (): boolean => nodeById(view().catalog, peer)?.role === 'manager'
-  // The peer may have learned of its promotion before this node.
-  using limit = deadline(clock, roleTimeoutMs, signal)
-  await waitForView(deps, limit.signal, isManager).catch(() => {})
-  if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
-
-  // Beside the data directory, because operators empty that one to let a node join again.
-  const root = `${resolve(dataDir)}-backups`
-  if (repository === '') {
-    const names = await readdir(root)
-    return (stream) =>
-      void stream.resume().end(names.map((it) => `${it}/\n`).join('') + endOfFolders)
+  constructor(deps: BackupStoreDeps) {
+    this.#deps = deps
+    this.#root = `${resolve(deps.dataDir)}-backups`
+    this.#service = deps.streams.serve(storeService, (request) => this.#admit(request))
   }
 
-  if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
-  const { path: rclone } = await requireProgram('rclone')
-  if (await mkdir(root, { recursive: true, mode: 0o700 })) {
-    await localFolder(root).flush('..', 'folder')
+  [Symbol.dispose](): void {
+    this.#service[Symbol.dispose]()
   }
 
-  // A full disk still allows restores, the removal of old backups, and the small backups of the state.
-  const isLimited = adds !== undefined && repository !== stateRepositoryName
-  const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
-  const wasCut = adds !== undefined && filled.has(repository) && filled.delete(repository)
-  if (wasCut || (await isFull())) throw noRoomFault(`the disk of ${root} is nearly full`)
+  /**
+   * Opens a session with a repository, which is an rclone that serves its folder.
+   *
+   * @param isAdding - The session is for a backup. It can delete nothing but locks, and ends when the disk is full.
+   * @param signal - Ends only the attempt.
+   */
+  async open(repository: string, isAdding: boolean, signal: AbortSignal): Promise<TargetSession> {
+    const { clock, log } = this.#deps
+    const root = this.#root
+    if (!/^\w[\w.-]*$/.test(repository)) throw new Error('the name of the repository is invalid')
+    const { path: rclone } = await requireProgram('rclone')
+    if (await mkdir(root, { recursive: true, mode: 0o700 })) {
+      await localFolder(root).flush('..', 'folder')
+    }
 
-  const folder = join(root, repository)
-  const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined
-  const isFirstUse = !taken.has(folder)
-  // A disk that is read-only still allows restores.
-  await taken.getOrInsertComputed(
-    folder,
-    async () => void (isNew || (await removeRemains(folder).catch(() => {}))),
-  )
-  await requireReadableConfig(folder)
-  // A folder that was created again belongs to root.
-  if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
+    // A full disk still allows restores, the removal of old backups, and the small backups of the state.
+    const isLimited = isAdding && repository !== stateRepositoryName
+    const isFull = async (): Promise<boolean> => isLimited && (await usableBytes(root)) < 0
+    const wasCut = isAdding && this.#filled.has(repository) && this.#filled.delete(repository)
+    if (wasCut || (await isFull())) throw noRoomFault(`the disk of ${root} is nearly full`)
 
-  return (stream) => {
+    const folder = join(root, repository)
+    await this.#prepareFolder(folder, signal)
+
+    const [ours, theirs] = duplexPair()
+    for (const end of [ours, theirs]) end.on('error', () => {})
     const cut = (): void => {
-      if (!stream.destroyed) filled.set(repository, true)
-      stream.destroy()
+      if (!theirs.destroyed) this.#filled.set(repository, true)
+      theirs.destroy()
     }
     const stopIfFull = async (): Promise<void> => {
       if (await isFull().catch(() => false)) cut()
     }
     const onErrors = (text: string): void => {
-      if (adds !== undefined && findFullError(text) !== null) cut()
+      if (isAdding && findFullError(text) !== null) cut()
     }
-    const stopChecks = clock.every(spaceCheckIntervalMs, () => void stopIfFull())
+    const onError = (reason: string): void => {
+      log.warn({ repository, reason }, 'cannot store a file of a backup')
+      onErrors(reason)
+    }
 
-    // Relay the manager's requests to an rclone that serves the folder.
-    const [ours, theirs] = duplexPair()
-    for (const end of [ours, theirs]) end.on('error', () => {})
-    const session = new TargetSession(
-      ours,
-      new AsyncDisposableStack(),
-      async () => '',
-      localFolder(folder),
-    )
-    if (stream.destroyed) theirs.destroy()
-    stream.once('close', () => void [theirs.destroy(), session[Symbol.asyncDispose]()])
-    serveRequests(
-      stream,
-      (request, head) => relayRequest(request, head, session),
-      (reason) => {
-        log.warn({ repository, reason }, 'cannot store a file of a backup')
-        onErrors(reason)
-      },
-    )
+    const scope = new AsyncDisposableStack()
+    scope.defer(clock.every(spaceCheckIntervalMs, () => void stopIfFull()))
+    scope.defer(() => void theirs.destroy())
+    const files = { ...localFolder(folder), onError }
+    const session = new TargetSession(ours, scope, async () => '', files)
+    theirs.once('close', () => void session[Symbol.asyncDispose]())
 
-    const args = serveArguments(folder, adds !== undefined)
+    const args = serveArguments(folder, isAdding)
     const job = { access: 'owner', write: [folder] } as const
     void serveProgram(theirs, rclone, args, { env: { HOME: root }, job, onErrors }).then(
       (reason) => {
-        stopChecks()
-        stream.destroy()
+        theirs.destroy()
         if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
       },
     )
+    return session
+  }
+
+  /** Checks a manager's request, and returns the function that serves the stream. */
+  async #admit({ peer, params, signal }: StreamRequest): Promise<(stream: Duplex) => void> {
+    const { view, clock } = this.#deps
+    const { repository = '', adds } = params
+    const isManager = (): boolean => nodeById(view().catalog, peer)?.role === 'manager'
+    // The peer may have learned of its promotion before this node.
+    using limit = deadline(clock, roleTimeoutMs, signal)
+    await waitForView(this.#deps, limit.signal, isManager).catch(() => {})
+    if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
+
+    if (repository === '') {
+      const names = await readdir(this.#root)
+      return (stream) =>
+        void stream.resume().end(names.map((it) => `${it}/\n`).join('') + endOfFolders)
+    }
+
+    const session = await this.open(repository, adds !== undefined, signal)
+    return (stream) => {
+      if (stream.destroyed) return void session[Symbol.asyncDispose]()
+      stream.once('close', () => void session[Symbol.asyncDispose]())
+      session.onClose(() => stream.destroy())
+      // The session logs the failures of its folder.
+      serveRequests(
+        stream,
+        (request, head) => relayRequest(request, head, session),
+        () => {},
+      )
+    }
+  }
+
+  async #prepareFolder(folder: string, signal: AbortSignal): Promise<void> {
+    const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined
+    const isFirstUse = !this.#taken.has(folder)
+    // A disk that is read-only still allows restores.
+    await this.#taken.getOrInsertComputed(
+      folder,
+      async () => void (isNew || (await removeRemains(folder).catch(() => {}))),
+    )
+    await requireReadableConfig(folder)
+    // A folder that was created again belongs to root.
+    if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
   }
 }
 

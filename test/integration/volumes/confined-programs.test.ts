@@ -9,7 +9,7 @@ import { silentLog } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { storeService } from '#node/backup/repository.ts'
-import { serveBackupStore } from '#node/backup/store.ts'
+import { BackupStore } from '#node/backup/store.ts'
 import { openTargetSession } from '#node/backup/target-session.ts'
 import { takeBaseline } from '#node/copy/changed-files.ts'
 import { preCopy } from '#node/copy/local-copy.ts'
@@ -103,7 +103,7 @@ test(
     const streams = await network.add(mesh.self)
     const ended = Promise.withResolvers<string>()
     const debug = ({ reason }: { reason: string }): void => ended.resolve(reason)
-    using _ = serveBackupStore({
+    using _ = new BackupStore({
       streams,
       view: () => mesh.view(),
       watchView: () => () => {},
@@ -127,7 +127,7 @@ test('a store keeps the key of a repository whose files it cannot read', async (
   const streams = await network.add(mesh.self)
   const view = { view: () => mesh.view(), watchView: () => () => {} }
   const dataDir = join(root, 'node')
-  using _ = serveBackupStore({ ...view, streams, clock: systemClock, dataDir, log: silentLog })
+  using _ = new BackupStore({ ...view, streams, clock: systemClock, dataDir, log: silentLog })
   await assert.rejects(streams.open(mesh.self, storeService, { repository: 'sick' }, signal))
   assert.equal(shellIn(root, 'ls node-backups/sick/keys').trim(), 'a')
 })

@@ -26,7 +26,7 @@ import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/
 import { toRepository, type Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { restoreInto } from '#node/backup/restore.ts'
-import { serveBackupStore } from '#node/backup/store.ts'
+import { BackupStore } from '#node/backup/store.ts'
 import { listFolders, openTargetSession, responseOf } from '#node/backup/target-session.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
@@ -95,8 +95,8 @@ function hostKeysOf({ address }: TargetServer): Promise<string[]> {
 
 const folder = 'volume-data-data'
 
-/** The second node is taking a backup through the first. The third is a store, and has no proxy. */
-async function startProxy(server: TargetServer | null, storeDir?: string) {
+/** The second node is taking a backup through the first. The third has no proxy, and is the store by default. */
+async function startProxy(server: TargetServer | null, storeDir?: string, storeAt = 2) {
   await using scope = new AsyncDisposableStack()
   const { path: temp } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-store-')))
   const network = scope.use(new StreamNetwork())
@@ -105,7 +105,7 @@ async function startProxy(server: TargetServer | null, storeDir?: string) {
     const Spec = { Name: 'keys', Data: Buffer.from(secret).toString('base64') }
     cluster.put('data-name', 'keys', {}, [nameClaim('secret', 'keys')])
     cluster.put('secret', 'keys', { Spec, NameID: 'keys', Revision: 1 })
-    const store = { Address: 'node:n3', StoreNode: cluster.node(2) }
+    const store = { Address: `node:n${storeAt + 1}`, StoreNode: cluster.node(storeAt) }
     cluster.addTarget(
       'offsite',
       server ? { Address: server.address, Secret: 'keys', ...fields } : store,
@@ -119,22 +119,24 @@ async function startProxy(server: TargetServer | null, storeDir?: string) {
   cluster.request('backup', 'data')
   const streams = await network.add(cluster.node(0))
   const node = {
+    self: cluster.node(0),
     barrier: async () => {},
     leader: () => ({ leader: cluster.node(0), isSelf: true, term: 1 }),
   }
   const locks = locksOf(cluster, 0, streams)
-  serveBackupProxy({ node, streams, catalog: () => cluster.catalog, locks, clock, log: silentLog })
   const home = await network.add(cluster.node(1))
   const store = await network.add(cluster.node(2))
   for (const [at, it] of [home, store].entries()) locksOf(cluster, at + 1, it)
-  serveBackupStore({
-    streams: store,
+  const backupStore = new BackupStore({
+    streams: storeAt === 0 ? streams : store,
     view: () => cluster.mesh.view(),
     watchView: (listener) => cluster.mesh.watchCatalog(listener),
     clock,
     dataDir: join(storeDir ?? temp, 'data'),
     log: silentLog,
   })
+  const catalog = () => cluster.catalog
+  serveBackupProxy({ node, streams, store: backupStore, catalog, locks, clock, log: silentLog })
   const direct = (name: string): Repository => {
     const target = backupTargetsOf(cluster.catalog)[0] ?? assert.fail()
     return toRepository(accessTo(cluster.catalog, target, name, repositoryPassword), streams)
@@ -144,6 +146,7 @@ async function startProxy(server: TargetServer | null, storeDir?: string) {
   await mkdir(join(temp, '_data'))
   return Object.assign(scope.move(), {
     temp,
+    network,
     setTarget,
     locks,
     direct,
@@ -174,7 +177,7 @@ async function assertWorkerOnlyAdds({ temp, dir, worker, direct }: ProxySetup): 
 }
 
 /** Starts a target on a disk that can lose power. */
-async function startOnDisk(kind: 'SFTP' | 'a node') {
+async function startOnDisk(kind: 'SFTP' | 'a node' | 'the proxy') {
   await using scope = new AsyncDisposableStack()
   const { path } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-disk-')))
   const disk = scope.use(new LoopDisk(join(path, 'disk'), 128))
@@ -184,7 +187,7 @@ async function startOnDisk(kind: 'SFTP' | 'a node') {
     address: sftp.address.replace(sftp.dir, disk.path),
     dir: disk.path,
   }
-  const setup = scope.use(await startProxy(server, disk.path))
+  const setup = scope.use(await startProxy(server, disk.path, kind === 'the proxy' ? 0 : 2))
   const write = (name: string) => writeFile(join(setup.temp, '_data', name), randomBytes(400_000))
   const source = { cwd: setup.temp, paths: ['_data'] }
   return Object.assign(scope.move(), { setup, disk, write, source })
@@ -192,7 +195,7 @@ async function startOnDisk(kind: 'SFTP' | 'a node') {
 
 /** Declares the tests of a target's disk. */
 export function testTargetDisk(): void {
-  for (const kind of ['a node', 'SFTP'] as const) {
+  for (const kind of ['a node', 'the proxy', 'SFTP'] as const) {
     test(`${kind}: a power cut after a backup or a prune loses nothing`, async () => {
       await using target = await startOnDisk(kind)
       const { setup, disk, write, source } = target
@@ -457,6 +460,14 @@ export function testWorker({ servesSftp = true } = {}): void {
     const { worker, dir } = setup
     await writeFile(join(dir, folder, 'index', 'a'.repeat(64)), randomBytes(100))
     assert.equal(await worker.sizeOf((await worker.snapshots())[0]?.id ?? ''), 20 << 20)
+  })
+
+  test('a manager that is the store opens no connection to itself', async (t) => {
+    await using setup = await startProxy(null, undefined, 0)
+    await assertWorkerOnlyAdds(setup)
+    const accepted = t.mock.method(setup.network.sockets, 'add')
+    await setup.worker.backup({ cwd: setup.temp, paths: ['_data'] })
+    assert.equal(accepted.mock.callCount(), 1)
   })
 
   test('a restore passes over damaged copies of its data, and fails without an intact copy', async () => {

@@ -20,7 +20,7 @@ import type { ClusterStats } from '#model/stats/stats-api.ts'
 import { tasksOf } from '#model/task.ts'
 import { createVolume, updateVolume, volumeById } from '#model/volumes/volume.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
-import { serveBackupStore } from '#node/backup/store.ts'
+import { BackupStore } from '#node/backup/store.ts'
 import { blobName } from '#node/images/blob-store.ts'
 import type { CallReport } from '#model/responses/calls.ts'
 import type { NodeLinks } from '#model/responses/links.ts'
@@ -292,9 +292,9 @@ test('a worker gets no stream with the data of another node', async () => {
     log,
   }
   using scope = new DisposableStack()
-  scope.use(serveBackupStore(deps))
+  const store = scope.use(new BackupStore(deps))
   const locks = scope.use(locksOf(cluster, 0, deps.streams))
-  scope.use(serveBackupProxy({ ...deps, catalog: () => cluster.catalog, locks }))
+  scope.use(serveBackupProxy({ ...deps, catalog: () => cluster.catalog, locks, store }))
   scope.use(new ClusterBlobs(deps))
   scope.use(new TransferSender(deps as unknown as TransferContext))
   for (const [kind, [choices, refusal]] of Object.entries(streams)) {

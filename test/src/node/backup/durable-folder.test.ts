@@ -32,6 +32,25 @@ test('a pack is refused if it is incomplete, exists already, or lies behind a li
   assert.deepEqual(await readdir(other), [])
 })
 
+test("a pack is read only if it is a regular file of the repository's owner, behind no link", async () => {
+  await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
+  await write(root.path, 'data/ab/abc')
+  const read = async (path: string): Promise<string> => {
+    await using file = await localFolder(root.path).open?.(path)
+    return String(await file?.read(Buffer.alloc(8), 1))
+  }
+  assert.equal(await read('data/ab/abc'), 'ack')
+
+  await symlink('abc', join(root.path, 'data/ab/abd'))
+  await symlink('ab', join(root.path, 'data/cd'))
+  for (const path of ['data/ab/abd', 'data/cd/abc', 'data/ab']) {
+    await assert.rejects(read(path), /ENOTDIR|ELOOP|no file of the store/)
+  }
+  if (process.getuid?.() !== 0) return
+  await chown(root.path, 61_100, 61_100)
+  await assert.rejects(read('data/ab/abc'), /no file of the store/)
+})
+
 // A write that never ends keeps its files open, and their garbage collection ends the daemon.
 for (const turns of [0, 1, 3, 10, 100]) {
   test(

@@ -77,7 +77,8 @@ async function start() {
     term: 1,
   })
   serveBackupProxy({
-    node: { barrier: async () => assert.ok(faults.hasLeader), leader },
+    node: { self: cluster.node(0), barrier: async () => assert.ok(faults.hasLeader), leader },
+    store: { open: () => assert.fail('the store is on another node') },
     streams: manager,
     locks: locksOf(cluster, 0, manager, clock),
     catalog: () => cluster.catalog,

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeId } from '#mesh/base/ids.ts'
 import { silentLog } from '#mesh/base/log.ts'
-import { serveBackupStore } from '#node/backup/store.ts'
+import { BackupStore } from '#node/backup/store.ts'
 import type { NodeStreams, StreamService } from '#node/streams/node-streams.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
@@ -22,7 +22,7 @@ test('a store waits for a promotion that arrives late, and refuses a worker even
       return new DisposableStack()
     },
   }
-  serveBackupStore({
+  using _ = new BackupStore({
     streams,
     view: () => mesh.view(),
     watchView: (listener) => mesh.watchCatalog(listener),
