@@ -16,6 +16,7 @@ import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { sessionRemedies, wordRemedy } from '#model/remedies.ts'
+import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
 import { destroyWhenSilent, superviseSession } from '#wire/task-session/link.ts'
 import {
   errorTrailer,
@@ -98,6 +99,7 @@ export class TaskSession implements Disposable {
         const decoder = new LogFrameDecoder()
         try {
           for await (const chunk of stream) {
+            countBufferGarbage((chunk as Buffer).length)
             for (const frame of decoder.decodePieces(chunk as Buffer)) await onOutput(frame)
           }
         } catch {
