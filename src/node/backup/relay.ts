@@ -6,7 +6,13 @@ import type { ClientHttp2Stream, IncomingHttpHeaders, ServerHttp2Stream } from '
 import { Writable, type Duplex } from 'node:stream'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
-import { commitFile, commitRemoval, uploadSuffix, type StoredFile } from './durable-folder.ts'
+import {
+  commitFile,
+  commitRemoval,
+  uploadSuffix,
+  type DurableFolder,
+  type StoredFile,
+} from './durable-folder.ts'
 import { responseOf, sessionOptions, widenWindow, type TargetSession } from './target-session.ts'
 
 const batchBytes = 512 * 1024
@@ -75,12 +81,9 @@ export async function relayRequest(
     return 200
   }
 
-  if (method === 'GET' && file.startsWith('data/') && folder?.open) {
-    // rclone answers for a pack that cannot be opened, and for a range that the pack lacks.
-    await using pack = await folder.open(file).catch(() => null)
-    const range = pack && rangeOf(head.range, pack.bytes)
-    if (pack && range) return await sendFile(request, pack, range)
-  }
+  const isPackRead = method === 'GET' && file.startsWith('data/')
+  const sent = isPackRead ? await sendPack(request, head.range, folder, file) : null
+  if (sent !== null) return sent
 
   const fields = pick(head, isUpload ? ['content-length'] : ['range'])
   const upstream = session.request(method, path + suffix, fields)
@@ -121,6 +124,21 @@ function rangeOf(field: string | undefined, bytes: number): ByteRange | null {
 }
 
 /**
+ * Responds with a pack of a local folder, and returns the status. Null if rclone has to answer, as for a
+ * pack that cannot be opened or lacks the range.
+ */
+async function sendPack(
+  request: ServerHttp2Stream,
+  rangeField: string | undefined,
+  folder: DurableFolder | undefined,
+  path: string,
+): Promise<number | null> {
+  await using pack = await folder?.open?.(path).catch(() => null)
+  const range = pack && rangeOf(rangeField, pack.bytes)
+  return pack && range ? await sendFile(request, pack, range) : null
+}
+
+/**
  * Responds with a part of a file, and returns the status.
  *
  * @throws If the file cannot be read.
@@ -136,14 +154,16 @@ async function sendFile(
   request.resume().respond({ ':status': status, 'content-length': end - start, ...range })
 
   // A write may never call back after its stream has closed.
-  let wake = (): void => {}
-  request.once('close', () => wake())
+  let written = Promise.withResolvers<unknown>()
+  request.once('close', () => written.resolve(null))
   const buffer = Buffer.allocUnsafeSlow(Math.min(batchBytes, end - start))
   for (let at = start; at < end;) {
     const data = await file.read(buffer.subarray(0, end - at), at)
     if (data.length === 0) throw new Error('a pack has become shorter')
     if (request.destroyed || request.closed) return 0
-    await new Promise<unknown>((resolve) => request.write(data, (wake = () => resolve(null))))
+    written = Promise.withResolvers()
+    request.write(data, written.resolve)
+    await written.promise
     at += data.length
     // HTTP/2 copies what it sends over a stream.
     countBufferGarbage(data.length)

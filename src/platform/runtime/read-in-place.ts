@@ -27,8 +27,9 @@ export function readInPlace(
 
   const buffer = Buffer.allocUnsafeSlow(bufferBytes)
   internals[bufferKey] = buffer
-  internals[callbackKey] = (bytes: number) => void onData(buffer.subarray(0, bytes))
-  internals._handle?.useUserBuffer(buffer)
+  internals[callbackKey] = (bytes: number) => onData(buffer.subarray(0, bytes))
+  const { _handle: handle } = internals
+  handle?.useUserBuffer(buffer)
 
   // What has arrived already comes first.
   const arrived: Buffer[] = []

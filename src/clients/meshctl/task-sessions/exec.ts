@@ -1,6 +1,6 @@
 import type { Readable, Writable } from 'node:stream'
 import { ReadStream, WriteStream } from 'node:tty'
-import { TaskSession } from '../../api-client/task-session.ts'
+import { TaskSession, type RemoteCommand } from '../../api-client/task-session.ts'
 import { flushBatch, writeInBatch } from '#platform/runtime/batched-pipe.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
@@ -90,20 +90,30 @@ export async function connectCommand(
   }
 
   io.exitOnClosedOutput()
-  let current = outputs.stdout
-  const code = await command
-    .run(async ({ stream, message }) => {
-      // Both outputs may be one file, which must get them in order.
-      if (outputs[stream] !== current) await flush(current)
-      current = outputs[stream]
-      if (!writeInBatch(current, message)) await flush(current)
-    })
-    .finally(() => flush(current))
+  const code = await printOutput(command, outputs)
   // 126 and 127 mean that the program did not start.
   if ([126, 127].includes(code) && settings.Cmd[0]?.includes(' ')) {
     io.err("try: leave out the quotes around the command, or use sh -c '…'\n")
   }
   if (code !== 0) throw new ExitStatus(code)
+}
+
+/** Passes a command's output on, and resolves with its exit code. */
+async function printOutput(
+  command: RemoteCommand,
+  outputs: Readonly<Record<'stdout' | 'stderr', Writable>>,
+): Promise<number> {
+  let current = outputs.stdout
+  try {
+    return await command.run(async ({ stream, message }) => {
+      // Both outputs may be one file, which must get them in order.
+      if (outputs[stream] !== current) await flush(current)
+      current = outputs[stream]
+      if (!writeInBatch(current, message)) await flush(current)
+    })
+  } finally {
+    await flush(current)
+  }
 }
 
 /** Resolves when an output has taken all that was written to it, or has failed. */

@@ -564,6 +564,9 @@ interface DueRun {
   readonly dueMs: number
 }
 
+/** The state comes last, because it may wait for a volume that starts in the same pass. */
+const rankOf = ({ subject }: DueRun): number => Number(subject.volume === null)
+
 function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
   const { NextAtMs = Infinity, Requested = [] } = subject.body
   const times = { backup: NextAtMs, verify: trialDueMs(subject, nowMs) }
@@ -598,8 +601,6 @@ function startRuns(subjects: readonly BackupSubject[], input: BackupPlanInput): 
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
     .filter(({ body }) => !isBeingRead(body, catalog))
   const copied = ready.filter((it) => planRestorePointRun(it, catalog) !== undefined)
-  // The state comes last, because it may wait for a volume that starts now.
-  const rankOf = ({ subject }: DueRun): number => Number(subject.volume === null)
   const due = [
     ...copied.map((subject) => ({ subject, action: 'restore-point' as const })),
     ...ready
