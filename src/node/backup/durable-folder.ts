@@ -21,7 +21,7 @@ export interface DurableFolder {
   readonly write?: (path: string, body: Readable, bytes: number) => Promise<void>
   /** Opens a regular file of the folder's owner, and follows no link. Only a local folder has this. */
   readonly open?: (path: string) => Promise<StoredFile>
-  /** Gets the reason why a change of the folder has failed. */
+  /** Gets the reason why a request has failed in this folder. */
   readonly onError?: (reason: string) => void
 }
 

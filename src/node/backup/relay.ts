@@ -82,7 +82,7 @@ export async function relayRequest(
   }
 
   const isPackRead = method === 'GET' && file.startsWith('data/')
-  const sent = isPackRead ? await sendPack(request, head.range, folder, file) : null
+  const sent = isPackRead ? await sendPack(request, head.range, folder, file).catch(fail) : null
   if (sent !== null) return sent
 
   const fields = pick(head, isUpload ? ['content-length'] : ['range'])

@@ -103,7 +103,7 @@ export class BackupStore implements Disposable {
       if (isAdding && findFullError(text) !== null) cut()
     }
     const onError = (reason: string): void => {
-      log.warn({ repository, reason }, 'cannot store a file of a backup')
+      log.warn({ repository, reason }, 'cannot store or read a file of a backup')
       onErrors(reason)
     }
 

@@ -144,11 +144,16 @@ export async function runPass(
     if (bytes !== undefined) onProgress?.(Number(bytes))
   }
   const allowedCodes = isLive ? liveCodes : []
-  const read = isRemote ? [] : [source.folder, source.listPath ?? '']
-  const onChannel = isRemote ? source.pipe.onChannel : undefined
+  const { read, onChannel } = reachOf(source)
   const job = { access: 'copy', write: [linkTo ? dirname(to) : to], read } as const
   await runCopyProgram('rsync', args, { signal, job, onOutput, onChannel, allowedCodes })
 }
+
+/** Returns what rsync needs to reach its source. */
+const reachOf = (source: CopySource) =>
+  'pipe' in source
+    ? { read: [], onChannel: source.pipe.onChannel }
+    : { read: [source.folder, source.listPath ?? ''], onChannel: undefined }
 
 /** Extracts the letters by which a client announces its protocol features, such as `iLsfxCIvu`. */
 export const featuresOf = (remoteCommand: readonly string[]): string =>
