@@ -11,10 +11,11 @@ import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.t
  * until either direction ends. It has no keys and chooses no destination.
  */
 const pipeScript = [
-  'exec 4<&0 2>/dev/null',
+  // restic 0.18 kills a program that closes its error output, so descriptor 5 keeps that open.
+  'exec 4<&0 5>&2 2>/dev/null',
   `echo "$*" >&${channelFd}`,
   `cat <&${channelFd} & reader=$!`,
-  `{ cat <&4 >&${channelFd}; kill $reader; } >&- & exec <&- >&-`,
+  `{ cat <&4 >&${channelFd}; kill $reader; } >&- 5>&- & exec <&- >&-`,
   'wait $reader',
   'exit 0',
 ].join('; ')

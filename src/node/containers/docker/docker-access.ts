@@ -243,7 +243,9 @@ export class DockerAccess implements CreatedAccess {
 async function* framesOf(socket: Socket, isTerminal: boolean): AsyncGenerator<LogFrame> {
   const decoder = new LogFrameDecoder()
   for await (const chunk of readToEnd(socket)) {
-    yield* isTerminal ? [{ stream: 'stdout' as const, message: chunk }] : decoder.decodePieces(chunk)
+    yield* isTerminal
+      ? [{ stream: 'stdout' as const, message: chunk }]
+      : decoder.decodePieces(chunk)
   }
 }
 
