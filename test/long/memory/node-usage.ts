@@ -30,7 +30,7 @@ export interface Usage {
   readonly otherFiles: Figures
 }
 
-const logFolders = /^(?:raft|events|audit|history)\//
+const logFolders = /^(?:raft|events|audit|history|task-logs)\//
 /** The bound of `logBytes`: two segments of the Raft log, and two files each of events and of the audit log. */
 export const maxLogBytes = 32 * 2 ** 20
 
