@@ -72,7 +72,7 @@ const pages = [
   ['#/services/db/traffic', 'db', 'Open connections'],
   ['#/services/waiting', 'waiting', '1 task pending'],
   ['#/services/failing/tasks', 'failing', 'Task failing.1 failed'],
-  ['#/services/web/tasks', 'web', 'Peak since'],
+  ['#/services/web/tasks', 'web', 'Peak'],
   ['#/routes', 'Routes', 'Shadowed'],
   ['#/routes/staff', 'staff', 'Where the time went'],
   ['#/routes?search=web.localhost', 'Routes', 'gets the request'],
@@ -198,15 +198,17 @@ test('idle services do not hide an outage, and a link lists the services to chec
   for (const name of names) {
     await create(`${name} --replicas 0 --label mesh.route=${name}.test:80 meshd/whoami`)
   }
+  await create(`broken ${nowhere} --label mesh.route=z.test:80 meshd/whoami`)
   await showPage(page, '#/routes', 'Routes')
   await page.getByRole('row', { name: /^a6.test.*Scaled to 0/ }).waitFor()
   await showPage(page, '#/', 'Cluster')
   const panel = page.getByRole('group', { name: 'Need attention' })
-  await panel.getByRole('link', { name: 'locked.test' }).waitFor()
+  await panel.getByRole('row', { name: 'z.test No ready task broken' }).waitFor()
   await panel.getByRole('row', { name: 'failing Failing' }).waitFor()
   assert.equal(await panel.getByText(/^a\d/).count(), 0)
 
   await page.getByRole('link', { name: /services to check/ }).click()
+  await page.getByRole('heading', { name: 'Stacks and services' }).waitFor()
   await page.getByRole('link', { name: 'waiting' }).waitFor()
   assert.equal(await page.getByRole('link', { name: 'a0', exact: true }).count(), 0)
   await page.getByLabel('Filter services').fill('a6')
@@ -214,7 +216,7 @@ test('idle services do not hide an outage, and a link lists the services to chec
   await page.getByText('No output yet').waitFor()
   await page.goBack()
   assert.equal(await page.getByLabel('Filter services').inputValue(), 'a6')
-  await run(`service rm ${names.join(' ')}`)
+  await run(`service rm broken ${names.join(' ')}`)
 })
 
 test('a service that was rolled back says why, and a stopped service starts', async () => {
