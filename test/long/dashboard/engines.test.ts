@@ -52,10 +52,8 @@ test('the dashboard on real engines', { skip }, async (t) => {
   const dialog = page.getByRole('dialog')
 
   await t.test('the map draws a call between two nodes, and then a refusal', async () => {
-    const [shop, blog] = [
-      await soon(() => taskOn(n1, 'shop_web')),
-      await soon(() => taskOn(n3, 'blog_web')),
-    ]
+    const shop = await soon(() => taskOn(n1, 'shop_web'))
+    const blog = await soon(() => taskOn(n3, 'blog_web'))
     const vip = /10\.81\.0\.\d+/.exec(await ctl('service inspect shop_db'))?.[0]
     const query = (task: typeof shop) => sh(task, `timeout 3 bash -c 'read </dev/tcp/${vip}/5432'`)
     await soon(() => query(shop))
