@@ -10,6 +10,8 @@ import { quote } from '#mesh/base/mesh-error.ts'
 
 type Archive = AsyncIterable<Uint8Array>
 
+const chunkBytes = 1024 * 1024
+
 interface PackOptions {
   /** The name in the archive. With `.`, a folder's content has no folder around it. */
   readonly name: string
@@ -25,7 +27,7 @@ export const pack = (path: string, { name, isFolder, keepsOwner, onSkip }: PackO
     {
       cwd: isFolder ? path : dirname(path),
       ...(isFolder && name !== '.' && { prefix: name }),
-      maxReadSize: 1024 * 1024,
+      maxReadSize: chunkBytes,
       onWriteEntry: (entry) => {
         if (!isFolder) entry.path = name
         if (!keepsOwner) Object.assign(entry, { uid: 0, gid: 0, uname: '', gname: '' })
@@ -77,11 +79,16 @@ export async function extractFile(
     const { type, linkpath = '', mode = 0o644, uid = 0, gid = 0, mtime } = entry
     if (type === 'SymbolicLink') await symlink(linkpath, partial)
     else if (type !== 'File') break
-    else await pipeline(entry.body, createWriteStream(partial, { flags: 'wx', mode: mode & 0o777 }))
+    else
+      await pipeline(
+        entry.body,
+        createWriteStream(partial, { flags: 'wx', mode: mode & 0o777, highWaterMark: chunkBytes }),
+      )
 
     if (keepsOwner) await lchown(partial, uid, gid)
     if (mtime !== undefined) await lutimes(partial, mtime, mtime)
-    return rename(partial, path)
+    await rename(partial, path)
+    return
   }
   throw new Error('the source is no regular file, link or folder')
 }
