@@ -20,18 +20,22 @@ export interface Cost {
 }
 
 /** A cluster of meshd or a Swarm, with its own client. */
-export class Side {
+export class MeasuredCluster {
   /** The first one is the manager. */
   readonly engines: readonly [SwarmEngine, ...SwarmEngine[]]
   readonly #env: NodeJS.ProcessEnv
 
-  private constructor(engines: Side['engines'], env: NodeJS.ProcessEnv) {
+  private constructor(engines: MeasuredCluster['engines'], env: NodeJS.ProcessEnv) {
     this.engines = engines
     this.#env = env
   }
 
   /** Starts a manager and a worker from the folder `release`. */
-  static async ofMeshd(release: string, dir: string, scope: AsyncDisposableStack): Promise<Side> {
+  static async ofMeshd(
+    release: string,
+    dir: string,
+    scope: AsyncDisposableStack,
+  ): Promise<MeasuredCluster> {
     const engines = await startEngines(2, dir, scope)
     const cluster = scope.use(new DaemonCluster(block))
     for (const [at, { host, socket }] of engines.entries()) {
@@ -45,15 +49,20 @@ export class Side {
 
     const MESH_HOST = `unix://${cluster.daemons[0]?.socketPath}`
     const client = join(release, 'bin/meshctl')
-    return new Side(engines, { client, MESH_HOST, XDG_RUNTIME_DIR: dir, DOCKER_CONFIG: dir })
+    return new MeasuredCluster(engines, {
+      client,
+      MESH_HOST,
+      XDG_RUNTIME_DIR: dir,
+      DOCKER_CONFIG: dir,
+    })
   }
 
   /** Starts a Swarm of one node. */
-  static async ofSwarm(dir: string, scope: AsyncDisposableStack): Promise<Side> {
+  static async ofSwarm(dir: string, scope: AsyncDisposableStack): Promise<MeasuredCluster> {
     const engines = await startEngines(1, dir, scope)
     await formSwarm(engines, 'manager')
     const DOCKER_HOST = `unix://${engines[0].socket}`
-    return new Side(engines, { client: 'docker', DOCKER_HOST, DOCKER_CONFIG: dir })
+    return new MeasuredCluster(engines, { client: 'docker', DOCKER_HOST, DOCKER_CONFIG: dir })
   }
 
   /** Runs a shell script in the manager's network, and returns its output. `$client` is meshctl or docker. */
@@ -93,7 +102,7 @@ async function startEngines(
   count: number,
   dir: string,
   scope: AsyncDisposableStack,
-): Promise<Side['engines']> {
+): Promise<MeasuredCluster['engines']> {
   mkdirSync(dir)
   const addresses = Array.from({ length: count }, (_, at) => `${block}.${at + 1}`)
   const lan = scope.use(

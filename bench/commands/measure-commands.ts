@@ -14,7 +14,7 @@ import {
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
 import { printProgress } from '../run-benchmarks.ts'
-import { Side, type Cost } from './machines.ts'
+import { MeasuredCluster, type Cost } from './machines.ts'
 
 /** The groups of rows, for `--rows`. */
 export const commandRows = ['short', 'doctor', 'stream', 'large', 'small'] as const
@@ -29,8 +29,8 @@ interface CommandsOptions {
 
 /** Both sides of a comparison, and a scratch folder. */
 interface Setup extends CommandsOptions {
-  readonly ours: Side
-  readonly swarm: Side
+  readonly ours: MeasuredCluster
+  readonly swarm: MeasuredCluster
   readonly dir: string
 }
 
@@ -46,8 +46,8 @@ export async function* measureCommands(options: CommandsOptions): AsyncIterable<
   const dir = folder.path
   printProgress('building and starting the nodes')
   await buildRelease({ directory: join(dir, 'release') })
-  const ours = await Side.ofMeshd(join(dir, 'release'), join(dir, 'ours'), scope)
-  const swarm = await Side.ofSwarm(join(dir, 'swarm'), scope)
+  const ours = await MeasuredCluster.ofMeshd(join(dir, 'release'), join(dir, 'ours'), scope)
+  const swarm = await MeasuredCluster.ofSwarm(join(dir, 'swarm'), scope)
   const setup = { ...options, ours, swarm, dir }
   for (const side of [ours, swarm]) await deploy(side, setup)
   await sleep(settleMs)
@@ -82,17 +82,17 @@ function writeStack(dir: string, count: number): string {
   return path
 }
 
-const waitForTask = (side: Side, service: string): Promise<unknown> =>
+const waitForTask = (side: MeasuredCluster, service: string): Promise<unknown> =>
   eventually(() =>
     side.run(`$client service ps ${service} --format '{{.CurrentState}}' | grep ^Running`),
   )
 
-async function deploy(side: Side, { dir, services }: Setup): Promise<void> {
+async function deploy(side: MeasuredCluster, { dir, services }: Setup): Promise<void> {
   await side.run(`$client stack deploy --resolve-image never -c ${writeStack(dir, services)} app`)
   for (const service of ['app_s0', 'app_s1']) await waitForTask(side, service)
 }
 
-async function createService(side: Side, name: string, flags: string): Promise<void> {
+async function createService(side: MeasuredCluster, name: string, flags: string): Promise<void> {
   const common = '--detach --no-resolve-image --endpoint-mode dnsrr --stop-signal KILL'
   await side.run(`$client service create ${common} --name ${name} ${flags}`)
   await waitForTask(side, name)
@@ -153,7 +153,7 @@ async function* measureShort({ ours, swarm, dir, rounds }: Setup): AsyncIterable
   ]
 
   for (const { line, isLocal, runs, atMost } of rows) {
-    const measureOn = (side: Side, script: string) => () =>
+    const measureOn = (side: MeasuredCluster, script: string) => () =>
       isLocal ? inClientOnly(side.measure(script, runs)) : side.measure(script, runs)
     // The first run fills the code cache.
     await ours.run(`$client ${line}`)
@@ -171,7 +171,11 @@ async function* measureShort({ ours, swarm, dir, rounds }: Setup): AsyncIterable
 async function* measureDoctor(setup: Setup): AsyncIterable<Result> {
   await using scope = new AsyncDisposableStack()
   await buildPreviousRelease()
-  const previous = await Side.ofMeshd(previousRelease, join(setup.dir, 'previous'), scope)
+  const previous = await MeasuredCluster.ofMeshd(
+    previousRelease,
+    join(setup.dir, 'previous'),
+    scope,
+  )
   await deploy(previous, setup)
   await sleep(settleMs)
 

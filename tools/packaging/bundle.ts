@@ -43,8 +43,8 @@ async function rewriteAsScripts({ outputs }: Metafile): Promise<void> {
       ...whitespaceOptions,
       format: 'cjs',
       supported: { 'dynamic-import': false },
-      define: { 'import.meta.filename': '__filename', 'import.meta.dirname': '__dirname' },
-      banner: '(function (module, require, __filename, __dirname) { "use strict";',
+      define: { 'import.meta': '__meta' },
+      banner: '(function (module, require, __meta) { "use strict";',
       footer: '})',
     })
     writeFileSync(file, code)

@@ -19,8 +19,7 @@ interface Chunk {
 type ChunkFunction = (
   module: Chunk['module'],
   require: (name: string) => unknown,
-  filename: string,
-  dirname: string,
+  meta: Pick<ImportMeta, 'filename' | 'dirname'>,
 ) => void
 
 /** The compiled code of one command. */
@@ -59,7 +58,7 @@ function load(name: string): unknown {
   const module = { exports: {} }
   chunks.set(name, { script, module })
   const run = script.runInThisContext() as ChunkFunction
-  run(module, load, filename, folder)
+  run(module, load, { filename, dirname: folder })
   return module.exports
 }
 
