@@ -21,10 +21,11 @@ const chunksOf = (size: number): Buffer[] =>
 
 test('frames and their pieces are the same wherever the chunks end', () => {
   for (const size of [1, 3, 8, 11, 19, 100, bytes.length]) {
-    const [whole, partial] = [new LogFrameDecoder(), new LogFrameDecoder()]
+    const whole = new LogFrameDecoder()
     const frames = chunksOf(size).flatMap((chunk) => [...whole.decode(chunk)])
     assert.deepEqual(frames.map(textOf), messages)
 
+    const partial = new LogFrameDecoder()
     const outputs = { stdout: '', stderr: '' }
     const pieces = chunksOf(size).flatMap((chunk) => [...partial.decodePieces(chunk)])
     for (const [stream, text] of pieces.map(textOf)) outputs[stream] += text

@@ -46,7 +46,8 @@ test('a destination that stays open has all data when the source has ended', asy
 
 test('a destination that does not read pauses the source, and later gets everything, also what had arrived', async () => {
   const data = randomBytes(8 * 2 ** 20)
-  const [from, to] = [await socketWith(data), new PassThrough()]
+  const from = await socketWith(data)
+  const to = new PassThrough()
   await once(from, 'readable')
   pipeInBatches(from, to)
   await waitFor('the source is paused', () => from.isPaused() && to.writableLength > 0)
