@@ -64,7 +64,7 @@ export class FolderCopy {
   /**
    * Brings the copy up to date while tasks write, and flushes it.
    *
-   * @returns The time for the files that had changed since the last call, or Infinity if all were copied.
+   * @returns The time to copy and flush the files that had changed since the last call, or Infinity if all were copied.
    */
   async update(signal: AbortSignal): Promise<number> {
     const earlier = await this.#beginChange()
@@ -78,9 +78,9 @@ export class FolderCopy {
     const startedMs = this.#clock.monotonicMs()
     if (earlier === null) await this.copyAll(signal)
     else await this.copyChanges(earlier, signal, true)
+    await syncFileSystem(this.#root, signal)
     const tookMs = earlier === null ? Infinity : this.#clock.monotonicMs() - startedMs
 
-    await syncFileSystem(this.#root, signal)
     const sinceMs = baseline.wasClockSet() ? null : baseline.sinceMs
     const saved = JSON.stringify({ sinceMs, directories: [...baseline.directories] })
     await replaceFile(join(this.#root, 'baseline.json'), saved)

@@ -99,17 +99,26 @@ async function requireRoom(
 
 /** Copies the changes until that is quick enough for a pause. */
 async function catchUp(local: LocalCopy, context: CopyContext): Promise<void> {
-  let tookMs = await local.copy.update(context.signal)
-  for (let round = 0; tookMs > maxPauseMs; round++) {
+  const { clock, signal } = context
+  let earlierMs = Infinity
+  for (let round = 0; ; round++) {
+    const startedMs = clock.monotonicMs()
+    const tookMs = await local.copy.update(signal)
+    if (tookMs <= maxPauseMs) return
+    const roundMs = clock.monotonicMs() - startedMs
     if (tookMs < Infinity && tookMs <= (await pauseLimitMs(context))) return
-    if (round === maxRounds) {
-      throw copyFault(
-        `its last changes take ${(tookMs / 1000).toFixed(1)} s to copy, and visitors may wait only ${maxPauseMs / 1000} s for that`,
-      )
-    }
-    tookMs = await local.copy.update(context.signal)
+
+    // A large file under writes is copied whole in each round, so further rounds only delay the deploy.
+    const isHopeless = roundMs > Math.max(maxBusyPauseMs, earlierMs / 2)
+    if (isHopeless || round === maxRounds) throw tooBusy(tookMs)
+    earlierMs = roundMs
   }
 }
+
+const tooBusy = (tookMs: number): Error =>
+  copyFault(
+    `its last changes take ${(tookMs / 1000).toFixed(1)} s to copy, and visitors may wait only ${maxPauseMs / 1000} s for that`,
+  )
 
 /**
  * Returns how long the last changes may take. On a machine that is short of CPU, the start of the
