@@ -1,14 +1,14 @@
 // Runs the real restic against an S3 server.
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
-import { mkdtempDisposableSync, mkdtempSync } from 'node:fs'
+import { mkdirSync, mkdtempDisposableSync, mkdtempSync, readdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { zstdCompressSync } from 'node:zlib'
 import { silentLog } from '#mesh/base/log.ts'
-import { restoreImages, saveImages } from '#node/backup/image-backups.ts'
+import { removeRestoreScratch, restoreImages, saveImages } from '#node/backup/image-backups.ts'
 import { BlobStore } from '#node/images/blob-store.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { Restic } from '#node/backup/restic.ts'
@@ -69,4 +69,14 @@ test('each backup of the state gets its own images back, for as long as it is li
 
   await save(['base', 'second'], [Date.now()])
   assert.deepEqual(await recovered('later', firstAtMs), digestsOf('base', 'second'))
+})
+
+test('the scratch folder of a killed recovery is deleted, and the store stays', async () => {
+  using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-images-'))
+  const store = new BlobStore(join(folder.path, 'images'), { clock: systemClock, log: silentLog })
+  mkdirSync(store.directory)
+  mkdirSync(join(folder.path, 'images-restored-abc123/images'), { recursive: true })
+
+  await removeRestoreScratch(store)
+  assert.deepEqual(readdirSync(folder.path), ['images'])
 })
