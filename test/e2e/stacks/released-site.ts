@@ -14,7 +14,6 @@ import { timeoutMs } from '../engines/scenario-context.ts'
 /** The host for the site's `mesh.route`. */
 export const releasedHost = 'released.test'
 const httpsPort = 18_581
-const pauseMs = 50
 
 /** One request of the visitor. */
 interface SiteVisit {
@@ -30,6 +29,8 @@ interface SiteVisit {
 export class ReleasedSite {
   readonly #fixture: EngineFixture
   #requests = 0
+  /** The time between two requests of the visitor. */
+  pauseMs = 50
 
   private constructor(fixture: EngineFixture) {
     this.#fixture = fixture
@@ -70,7 +71,7 @@ export class ReleasedSite {
   async during<Result extends object>(action: () => Promise<Result>) {
     const started = [Promise.resolve(await this.#visit())]
     const result = action()
-    while (!(await Promise.race([result, sleep(pauseMs)]))) started.push(this.#visit())
+    while (!(await Promise.race([result, sleep(this.pauseMs)]))) started.push(this.#visit())
 
     const visits = await Promise.all([...started, this.#visit()])
     return { ...(await result), visits, answers: [...new Set(visits.map(({ answer }) => answer))] }

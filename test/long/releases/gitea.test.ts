@@ -23,8 +23,8 @@ const pauseMs = 250
 /** What a broken release does to its data before it starts. */
 const migrations = {
   crashes: 'echo garbage >/var/lib/gitea/data/gitea.db',
-  'answers 500':
-    'mkdir -p /var/lib/gitea/custom/templates; echo {{index 1 2}} >/var/lib/gitea/custom/templates/home.tmpl',
+  // The first page then leads to the list of repositories, whose rows Gitea cannot read.
+  'answers 500': `printf "[server]\\nLANDING_PAGE=explore\\n" >>/etc/gitea/app.ini; sqlite3 /var/lib/gitea/data/gitea.db "update repository set topics = char(123)"`,
 }
 
 const fileOf = (version: number, migration = 'true'): string => `
@@ -136,7 +136,11 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
     // With live restore, which Docker does not use by default, a task would outlive its engine.
     const options = { place, engineFlags: ['--live-restore=false'] }
     fixture = scope.use(await EngineFixture.ofEngines(['current', 'system', 'current'], options))
-    await importImage(fixture, image, (await giteaImages())[image] ?? assert.fail())
+    const contents = (await giteaImages())[image] ?? assert.fail()
+    await importImage(fixture, image, {
+      ...contents,
+      programs: [...(contents.programs ?? []), 'sqlite3'],
+    })
     await ok(fixture.machines[0], 'edge', 'enable')
     await deploy(1)
 

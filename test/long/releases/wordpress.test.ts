@@ -172,6 +172,8 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
       return fileOf(siteLabels['mesh.route'] ?? {}, environment, { web })
     }
     await using site = await ReleasedSite.start(fixture, release(start), 'v1')
+    // The requests that have waited for 20 s arrive at once.
+    site.pauseMs = 250
     const php = ['php', '-c', '/etc/php.ini']
     const countViews = async () =>
       Number(await ok(fixture.machines[0], 'exec', 'released_web', ...php, '-r', viewCount))
