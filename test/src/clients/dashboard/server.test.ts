@@ -121,7 +121,7 @@ test('a large response is compressed for a client that accepts that', async () =
 })
 
 test('routes, certificates and logs are read without a quorum', async () => {
-  await using api = await startApi()
+  await using api = await startApi({}, { nodes: ['n1'] })
   await using browser = await signedIn([api])
   const TaskTemplate = { ContainerSpec: { Image: 'img' } }
   const Mode = { Replicated: { Replicas: 0 } }
