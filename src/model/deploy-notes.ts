@@ -4,10 +4,9 @@ import type { ServiceSpec } from './docker.ts'
 
 const choicesLabel = 'meshd.stack.chosen'
 const nodeLabel = 'meshd.stack.node'
-const scriptLabel = 'meshd.stack.script'
 
 /** The labels that hold the notes. */
-export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel, scriptLabel]
+export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel]
 
 /** What the user has asked for, and is no default: `--compat swarm`, an update order or a failure action. */
 export type DeployChoice = 'swarm' | 'start-first' | 'rollback'
@@ -25,15 +24,6 @@ export const hasChosen = ({ Labels }: ServiceSpec, choice: DeployChoice): boolea
 
 /** Returns the id of the node that has the files of a service's project, if it was deployed on one. */
 export const projectNodeOf = ({ Labels }: ServiceSpec): string | undefined => Labels?.[nodeLabel]
-
-/** Whether a service has the restart condition `none` by default, so that only an exit of its program is final. */
-export const isScript = ({ Labels }: ServiceSpec): boolean => Labels?.[scriptLabel] !== undefined
-
-/** Adds the note that `isScript` reads. */
-export const asScript = (spec: ServiceSpec): ServiceSpec => ({
-  ...spec,
-  Labels: { ...spec.Labels, [scriptLabel]: 'true' },
-})
 
 /** Adds the notes to a spec. */
 export function withDeployNotes(spec: ServiceSpec, { choices, node }: DeployNotes): ServiceSpec {

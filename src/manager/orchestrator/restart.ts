@@ -1,7 +1,6 @@
 // Restart policy, back-off and delayed starts, like SwarmKit's restart supervisor.
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { isInFuture } from '#mesh/base/clock.ts'
-import { isScript } from '#model/deploy-notes.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,
@@ -64,8 +63,7 @@ export function decideRestart(
   if (!hasCurrentContainer(last, service)) return { kind: 'now' }
 
   const { condition, delayMs, isDefaultDelay } = service.template.restart
-  const hasExited = last.state === 'complete' || last.body.Status.Cause?.Code === 'exited'
-  if (condition === 'none' && (hasExited || !isScript(service.body.Spec))) return { kind: 'never' }
+  if (condition === 'none') return { kind: 'never' }
   if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
   if (hasExhaustedAttempts(last, earlier, service)) return { kind: 'never' }
 

@@ -1,7 +1,6 @@
 // Derives the progress of an update in one slot from its tasks alone, so any leader can continue.
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { defaultUpdateDeadlineMs } from '#model/labels/service-labels.ts'
-import { isScript } from '#model/deploy-notes.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
   compareTaskStates,
@@ -145,12 +144,9 @@ const isCreatedByUpdate = (task: TaskView, service: ServiceView): boolean =>
  * Whether a task has completed in a service that runs once, as a stack's service without `restart` and
  * ports may. An update that replaces a server, or that can be undone, still fails by such an exit.
  */
-const isMeantToComplete = (
-  task: TaskView,
-  { template, rollout, ports, body }: ServiceView,
-): boolean =>
+const isMeantToComplete = (task: TaskView, { template, rollout, ports }: ServiceView): boolean =>
   task.state === 'complete' &&
-  (template.restart.condition === 'on-failure' || isScript(body.Spec)) &&
+  template.restart.condition === 'on-failure' &&
   rollout.order === 'stop-first' &&
   rollout.failureAction === 'pause' &&
   ports.length === 0 &&

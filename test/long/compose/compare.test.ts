@@ -13,15 +13,15 @@ async function observeLife({ isCompose, engine, project, reboot }: Side): Promis
   const runner = await project('life')
   // The application needs longer to save than the 10 s that the engine gives by default.
   const life = new JournalProject(runner, { saveSeconds: 11, hasAllPolicies: true })
-  const all = [...firstStarts, 'never start', 'twice start', 'cache start']
+  const all = [...firstStarts, 'never start', 'twice start']
   await life.run('first deploy', 'deploy', all)
   await life.deployAgain(isCompose ? ['seed run'] : [])
   await life.run('stop', 'stop')
   await life.run('start', 'start', all)
 
-  const restarts = ['app start', ...(isCompose ? [] : ['cache start'])]
-  await life.crash({ app: 1, worker: 1, cache: 1, never: 1, twice: 3 }, restarts)
-  const ended = isCompose ? /worker|never|twice|cache/ : /worker|never|twice/
+  const restarts = ['app start', ...(isCompose ? [] : ['worker start'])]
+  await life.crash({ app: 1, worker: 1, never: 1, twice: 3 }, restarts)
+  const ended = isCompose ? /worker|never|twice/ : /never|twice/
   await waitFor('the engine has seen the crashes', async () => {
     return !ended.test(await engine.docker('ps', '--format', '{{.Names}}'))
   })
@@ -29,12 +29,12 @@ async function observeLife({ isCompose, engine, project, reboot }: Side): Promis
     const { code } = await runner.run('deploy', '10s')
     life.observations['deploy after the crash: result'] = code === 0 ? 'success' : 'failure'
   }
-  const revived = ['worker start', 'cache start', 'never start', 'twice start', 'seed run']
+  const revived = ['worker start', 'never start', 'twice start', 'seed run']
   await life.step('deploy after the crash', deploy, isCompose ? revived : [])
   await life.run('second stop', 'stop')
   await life.run('second start', 'start', all)
   // Under Compose, neither the signals nor the starts of a reboot have an order.
-  const others = isCompose ? [] : ['worker start', 'cache start', 'twice start']
+  const others = isCompose ? [] : ['worker start', 'twice start']
   const back = ['app start', 'db start', ...others]
   await life.step('reboot', reboot, back)
   const lines = life.observations['reboot: app']?.split(', ') ?? []

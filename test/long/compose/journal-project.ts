@@ -56,7 +56,6 @@ services:
 `
 
 const restartPolicies = `
-  cache: { <<: *program, command: sh /opt/run.sh cache, expose: [6379] }
   never: { <<: *program, command: sh /opt/run.sh never, restart: 'no' }
   twice: { <<: *program, command: sh /opt/run.sh twice, restart: 'on-failure:2' }
 `

@@ -20,7 +20,7 @@ export function assertDifferences(
 
 const unchanged = 'An unchanged service has completed'
 const ended = 'An unchanged service has failed for good'
-const noPolicy = 'A server without `restart` crashes'
+const noPolicy = 'A service without `restart` crashes'
 const reboot = 'The machine reboots'
 const start = 'A stopped project starts'
 
@@ -38,21 +38,17 @@ export const deployDifferences: KnownDifferences = {
 export const lifeDifferences: KnownDifferences = {
   'start: app': [start, 'db start, migrate 001 002, app start', 'db start, app start'],
   'second start: app': [start, 'db start, migrate 001 002, app start', 'db start, app start'],
-  'crash: cache': [noPolicy, 'cache crash', 'cache crash, cache start'],
-  'deploy after the crash: cache': [noPolicy, 'cache start', ''],
-  'deploy after the crash: worker': [ended, 'worker start', ''],
+  'crash: worker': [noPolicy, 'worker crash', 'worker crash, worker start'],
+  'deploy after the crash: worker': [noPolicy, 'worker start', ''],
   'deploy after the crash: seed': [unchanged, 'seed run', ''],
   'deploy after the crash: never': [ended, 'never start', ''],
   'deploy after the crash: twice': [ended, 'twice start', ''],
   'deploy after the crash: result': [ended, 'success', 'failure'],
-  'second stop: worker': [ended, 'worker USR1, worker exit', ''],
   'second stop: never': [ended, 'never TERM, never exit', ''],
   'second stop: twice': [ended, 'twice TERM, twice exit', ''],
   'reboot: last write': [reboot, 'lost', 'saved'],
   'reboot: twice': [reboot, 'twice TERM, twice exit', 'twice TERM, twice exit, twice start'],
   'reboot: worker': [reboot, 'worker USR1, worker exit', 'worker USR1, worker exit, worker start'],
-  'reboot: cache': [reboot, 'cache TERM, cache exit', 'cache TERM, cache exit, cache start'],
-  'removal: cache': [reboot, '', 'cache TERM, cache exit'],
   'removal: twice': [reboot, '', 'twice TERM, twice exit'],
   'removal: worker': [reboot, '', 'worker USR1, worker exit'],
 }

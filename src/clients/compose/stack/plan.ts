@@ -244,7 +244,7 @@ function withPortOrder(
 
 /** Fills in what Compose does where the files say nothing, as far as that leaves a deployed service as it is. */
 const withDefaults = (service: StackService, stack: Stack, current?: ServiceSpec): StackService =>
-  withFileAttributes(withDefaultRestart(service, stack, current), stack, current)
+  withFileAttributes(withDefaultRestart(service, current), stack, current)
 
 const modeOf = ({ Mode }: ServiceSpec): string => modeView(Mode).kind
 

@@ -5,7 +5,6 @@ import { describeDefaultRestart } from '#clients/compose/stack/default-restart.t
 import { planDeployment, type DeployedService } from '#clients/compose/stack/plan.ts'
 import { Diagnostics } from '#clients/compose/syntax/diagnostics.ts'
 import { dependsOnLabel, stopGroups } from '#model/dependencies.ts'
-import { isScript } from '#model/deploy-notes.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { load, specOf, stackOf, withService, type CaseOptions } from './fixture.ts'
 
@@ -55,26 +54,6 @@ test('only the deploy that creates such a service names restart: always', () => 
   assert.match(describeDefaultRestart(plan(file).services) ?? '', /`restart: always`: s_a$/)
   assert.equal(describeDefaultRestart(plan(file, deployed(file)).services), null)
   assert.equal(describeDefaultRestart(plan(withService('restart: on-failure')).services), null)
-})
-
-test('a new script is not restarted after a crash, but a backend and a deployed service are', () => {
-  const script = 'command: seed'
-  const steps = plan(withService(script)).services
-  assert.ok(steps.every(({ spec }) => isScript(spec)))
-  assert.equal(conditionOf(script), 'none')
-  assert.equal(conditionOf('command: --port=80'), 'on-failure')
-  assert.match(describeDefaultRestart(steps) ?? '', /^not restarted after any exit, .*: s_a$/)
-  assert.equal(plan(withService(script), deployed(withService(script))).services[0]?.action, 'keep')
-
-  for (const keys of ['healthcheck: {test: x}', 'expose: [80]', 'volumes: [/data]']) {
-    assert.equal(conditionOf(`${script}\n${keys}`), 'on-failure', keys)
-    assert.equal(conditionOf(`${script}\n${keys}`, deployed(withService(script))), 'on-failure')
-  }
-  const [needed] = deployed('services: {a: {image: i, command: x}, b: {image: i, depends_on: [a]}}')
-  assert.equal(needed?.Spec.TaskTemplate.RestartPolicy?.Condition, 'on-failure')
-  assert.equal(conditionOf(script, deployed(withService('user: a'))), 'on-failure')
-  const old = deployed(withService(script), { isSwarmCompatible: true })
-  assert.equal(plan(withService(script), old).services[0]?.action, 'keep')
 })
 
 const withProfile = `services:

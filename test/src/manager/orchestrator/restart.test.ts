@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { asScript } from '#model/deploy-notes.ts'
 import type { TaskSpec, TaskState } from '#model/docker.ts'
 import type { TaskView } from '#model/task.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
@@ -44,20 +43,6 @@ test('replaces a failed task in its slot: assigned at once, started after five s
   cluster.pass()
   assert.equal(runnableTask(cluster)?.desired, 'running')
 })
-
-for (const [state, code, restarts] of [
-  ['failed', 'exited', false],
-  ['complete', 'exited', false],
-  ['failed', 'interrupted', true],
-] as const) {
-  test(`a script whose task is ${state} and has ${code} ${restarts ? 'runs again' : 'stays down'}`, () => {
-    const cluster = oneTask({ Condition: 'none' })
-    cluster.patchSpec('web', asScript(cluster.service('web').body.Spec))
-    for (const task of cluster.running) cluster.report(task, state, 'ended', code)
-    cluster.pass()
-    assert.equal(cluster.runnable.length, restarts ? 1 : 0)
-  })
-}
 
 test('without a delay the replacement may start at once', () => {
   const cluster = oneTask({ Delay: 0 })
