@@ -120,7 +120,9 @@ export class RestorePointWatch {
   #show(point: RestorePointReport | null): void {
     this.#point = point
     if (point === null) return
-    for (const text of describeOmitted(point)) if (this.#isNew(text)) this.#view.warn(text)
+    // The text has the age of a backup, which changes with each poll.
+    const Omitted = point.Omitted.filter(({ Name }) => this.#isNew(`omitted ${Name}`))
+    for (const text of describeOmitted({ ...point, Omitted })) this.#view.warn(text)
 
     const volumes = listOf(point.Volumes.map(({ Name }) => Name))
     const isKept = point.Phase === 'ready' && !this.#printed.has('copying')

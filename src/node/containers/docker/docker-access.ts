@@ -40,7 +40,7 @@ export class DockerAccess implements CreatedAccess {
   constructor(info: ContainerInspectInfo, deps: DockerAccessDeps) {
     this.#info = info
     this.#deps = deps
-    this.files = new DockerFiles(info.Id, deps.client)
+    this.files = new DockerFiles(info, deps.client)
     this.#processes = new TaskProcesses(info.State.Pid, (pid) => this.#contains(pid))
   }
 

@@ -1,12 +1,16 @@
+import { existsSync } from 'node:fs'
 import { request, type ClientRequest, type IncomingMessage } from 'node:http'
+import { dirname } from 'node:path'
 import type { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
+import type { ContainerInspectInfo } from 'dockerode'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { asData } from '#mesh/base/mesh-error.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import type { PathStat } from '#wire/task-session/protocol.ts'
 import { engineFault } from '../engine-fault.ts'
 import type { TaskFiles } from '../task-access.ts'
+import { isTakenOver } from './anonymous-volumes.ts'
 import type { DockerClient } from './docker-client.ts'
 import { EngineAgent } from './engine-agent.ts'
 
@@ -17,10 +21,12 @@ const symlinkBit = 2 ** 27
 /** Reads and writes the files of a container as tar archives. The engine keeps every path inside the container. */
 export class DockerFiles implements TaskFiles {
   readonly #containerId: string
+  readonly #mounts: ContainerInspectInfo['Mounts']
   readonly #client: DockerClient
 
-  constructor(containerId: string, client: DockerClient) {
-    this.#containerId = containerId
+  constructor({ Id, Mounts }: ContainerInspectInfo, client: DockerClient) {
+    this.#containerId = Id
+    this.#mounts = Mounts
     this.#client = client
   }
 
@@ -53,6 +59,15 @@ export class DockerFiles implements TaskFiles {
   }
 
   async #open(method: string, path: string, signal: AbortSignal): Promise<ClientRequest> {
+    // The engine mounts every volume again for an archive, and would report each path as missing.
+    const moved = this.#mounts.find(isTakenOver)
+    if (moved !== undefined && existsSync(dirname(moved.Source))) {
+      throw engineFault(
+        'engine/refused',
+        `the engine finds no files until the task is replaced, because its volume at ${moved.Destination} became a kept one while it ran`,
+      )
+    }
+
     const { minor } = await this.#client.api(signal)
     const query = new URLSearchParams({ path, noOverwriteDirNonDir: 'true' }).toString()
     const url = `/v1.${minor}/containers/${this.#containerId}/archive?${query}`
