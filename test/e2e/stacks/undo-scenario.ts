@@ -8,7 +8,8 @@ import { releasedHost, ReleasedSite } from './released-site.ts'
 /** The first page adds a row, and answers with the first row. */
 const page = String.raw`#!/bin/sh\necho row >>/data/rows; echo Content-Type: text/plain; echo; head -n 1 /data/rows\n`
 
-const fileOf = (migration: string): string => `
+/** Returns the site's file. `deploy` is one more line of that section. */
+export const rowSiteFile = (migration: string, deploy = ''): string => `
 services:
   web:
     image: busybox
@@ -23,10 +24,12 @@ services:
     deploy:
       labels: { mesh.route: '${releasedHost}:80' }
       update_config: { monitor: 200ms }
+      ${deploy}
 volumes: { data: {} }
 `
 
-const damage = 'echo damaged >/data/rows'
+/** A migration after which the site answers `damaged`. */
+export const damage = 'echo damaged >/data/rows'
 
 /** The scenario switches the edge on and off. */
 export const releaseIsUndone: Scenario = {
@@ -41,12 +44,12 @@ export const releaseIsUndone: Scenario = {
         return true
       }),
     )
-    const site = scope.use(await ReleasedSite.start(fixture, fileOf('true'), 'good'))
+    const site = scope.use(await ReleasedSite.start(fixture, rowSiteFile('true'), 'good'))
     const countRows = async () =>
       Number(await ok(n1, 'exec', 'released_web', 'grep', '-c', 'row', '/data/rows'))
 
     const before = await countRows()
-    const crashed = await site.release(fileOf(`${damage}; exit 1`))
+    const crashed = await site.release(rowSiteFile(`${damage}; exit 1`))
     assert.deepEqual([crashed.code, crashed.answers], [7, ['good']], crashed.output)
     assert.match(crashed.err, /undone, data included.* set aside for seven days/)
     // The leader has asked the old task for the page too.
@@ -54,7 +57,7 @@ export const releaseIsUndone: Scenario = {
     assert.equal(confirmed, before + crashed.visits.length + 1)
 
     // This release serves, so only a person may undo it.
-    const served = await site.release(fileOf(damage))
+    const served = await site.release(rowSiteFile(damage))
     assert.deepEqual([served.code, served.answers], [0, ['good', 'damaged']], served.output)
     assert.match(
       await ok(n1, 'stack', 'rollback', '--data', '--yes', 'released'),
