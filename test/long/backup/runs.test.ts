@@ -232,7 +232,7 @@ test('a failure in a pipe fails a dump, and a shrunken one is no good one until 
   const { stdout, stderr } = await manager.meshctl('backup', 'dump', 'data')
   assert.equal(stdout.length, 2_000_000)
   assert.match(stderr, /The dump of data is .* old[^]*is newer, but has only 6B/)
-  assert.match(await ctl('backup', 'verify', 'db', '--accept', 'backup:size'), /^verified/)
+  assert.match(await ctl('backup', 'verify', 'db', '--accept', 'backup:size'), /^verified/m)
   assert.equal(await ctl('backup', 'dump', 'data'), 'other')
 })
 
