@@ -53,7 +53,8 @@ services:
     read_only: true
     security_opt: ['no-new-privileges:true']
     sysctls: { net.core.somaxconn: 777 }
-    ulimits: { nofile: { soft: 500, hard: 600 }, nproc: 700 }
+    # runc sometimes raises the soft limit of open files to the hard one.
+    ulimits: { nproc: { soft: 700, hard: 800 }, nofile: 600 }
     cpus: 0.5
     mem_limit: 64m
     mem_reservation: 32m
@@ -169,7 +170,7 @@ const probes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     read_only: isWritable('/a'),
     security_opt: status('NoNewPrivs'),
     sysctls: 'cat /proc/sys/net/core/somaxconn',
-    ulimits: 'ulimit -Sn; ulimit -Hn; ulimit -u',
+    ulimits: 'ulimit -Su; ulimit -Hu; ulimit -n',
     limits:
       '{{with .HostConfig}}{{.NanoCpus}} {{.Memory}} {{.MemorySwap}} {{json .MemorySwappiness}} {{json .PidsLimit}}{{end}}',
     mem_reservation: '{{.HostConfig.MemoryReservation}}',
