@@ -14,7 +14,7 @@ import {
   stackOfService,
   type ServiceView,
 } from '#model/service.ts'
-import { tasksOfService } from '#model/task.ts'
+import { compareTaskStates, tasksOfService, type TaskView } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
@@ -152,16 +152,22 @@ function followsFailure(
   const hasFailed = (service: ServiceView): boolean => {
     const { JobStatus, UpdateStatus } = service.body
     if (JobStatus) return service.mesh.schedule === null && JobStatus.State !== 'completed'
-    return UpdateStatus?.State === 'paused' || isUnproven(catalog, service, nowMs)
+    // A rollback without the data leaves what the failed version has written.
+    const isGivenUp = UpdateStatus?.State === 'paused' || isRollback(service.body)
+    return isGivenUp || isUnproven(catalog, service, nowMs)
   }
-  const hasRun = ({ id }: ServiceView): boolean =>
-    tasksOfService(catalog, id).some(
-      ({ specVersion, state }) =>
-        specVersion > point.Index && ['starting', 'running', 'complete', 'failed'].includes(state),
-    )
+  const isLater = ({ specVersion }: ServiceView | TaskView): boolean => specVersion > point.Index
+  // A stop removes the tasks, so only those that never started show that the version has not run.
+  const mayHaveRun = (service: ServiceView): boolean => {
+    const later = tasksOfService(catalog, service.id).filter(isLater)
+    return isLater(service) && (later.length === 0 || later.some(mayHaveStarted))
+  }
   const services = point.Phase === 'ready' ? servicesOfOwner(catalog, owner, point) : []
-  return services.some((service) => hasRun(service) && hasFailed(service))
+  return services.some(mayHaveRun) && services.some((it) => isLater(it) && hasFailed(it))
 }
+
+const mayHaveStarted = ({ state }: TaskView): boolean =>
+  state !== 'rejected' && compareTaskStates(state, 'starting') >= 0
 
 /** Builds a new restore point. Returns null if the services have no data, or if a node is too old for it. */
 function planRestorePoint(

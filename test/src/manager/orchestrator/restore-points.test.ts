@@ -8,7 +8,7 @@ import { dependsOnLabel } from '#model/dependencies.ts'
 import { withDeployNumber } from '#model/deploy-mark.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel, withStopped } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import {
   homesOf,
@@ -185,6 +185,9 @@ test('a release that fails before it is ready returns with its data, and nothing
     ['restored', 'rollback_completed', undefined],
   )
   assert.match(updateStatus?.Message ?? '', /due to failure/)
+
+  const SetAside = { Folder: shop.point.Rollback?.Folder, Images: { web: 'bad', db: 'db' } }
+  for (const volume of volumesOf(shop.catalog)) assert.deepEqual(volume.body.SetAside, SetAside)
 })
 
 const job = { Mode: { ReplicatedJob: {} }, Labels }
@@ -202,6 +205,15 @@ const obstacles: Record<string, [reason: RegExp, act: (shop: Shop) => unknown]> 
     /outside the stack mounts rows/,
     (it) =>
       it.addService('other', statefulSpec({ mounts: [volumeMount('rows', { ReadOnly: true })] })),
+  ],
+  'it writes to data that the version before did not': [
+    /the restore point lacks photos/,
+    (it) => {
+      const { TaskTemplate } = it.service('web').body.Spec
+      const Mounts = [volumeMount('uploads'), volumeMount('photos', { Target: '/photos' })]
+      const ContainerSpec = { ...TaskTemplate.ContainerSpec, Mounts }
+      it.patchSpec('web', { TaskTemplate: { ...TaskTemplate, ContainerSpec } })
+    },
   ],
   'a command runs in a task': [
     /a command/,
@@ -278,6 +290,28 @@ test('a second failed deploy keeps the restore point, and a rollback returns to 
   shop.finish('installing')
   assert.deepEqual(shop.started, ['db db', 'web db'])
 })
+
+for (const [event, act] of Object.entries<(shop: Shop) => unknown>({
+  'its code has rolled back': (it) =>
+    it.patchSpec('web', { UpdateConfig: { FailureAction: 'rollback' } }),
+  'a stop has removed its tasks': (it) => {
+    it.wait(10_000)
+    it.patchSpec('web', withStopped(it.service('web').body.Spec, true))
+  },
+})) {
+  test(`the deploy after a failed release keeps the restore point, also if ${event}`, () => {
+    const shop = new Shop()
+    shop.startRelease({ web: 'bad' })
+    shop.reportPhase('ready', { b: { isVisited: true } })
+    act(shop)
+    shop.wait(60_000)
+    const { Id, Phase } = shop.point
+    assert.equal(Phase, 'ready')
+
+    shop.release({ web: 'v3' })
+    assert.equal(shop.point.Id, Id)
+  })
+}
 
 test('a copy that fails, or is not made in time, does not count and holds no task', () => {
   const failed = new Shop()
