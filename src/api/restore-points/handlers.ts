@@ -19,6 +19,7 @@ import {
   servicesOfOwner,
   type RestorePoint,
 } from '#model/volumes/restore-point.ts'
+import { findUncopiedData } from '#model/volumes/uncopied-data.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict, missing } from '../server/api-error.ts'
@@ -165,7 +166,8 @@ function reportOf(
   nowMs: number,
 ): RestorePointReport {
   const { Id: ID, Phase, FinishedAtMs, UndoObstacle, Obstacle, Rollback } = point
-  const specs = servicesOfOwner(view.catalog, owner, point).flatMap((service) => {
+  const services = servicesOfOwner(view.catalog, owner, point)
+  const specs = services.flatMap((service) => {
     const Spec = Phase === 'ready' ? specAtRestorePoint(point, service) : null
     return Spec === null ? [] : renderSpec(withoutServiceAuth({ ...service.body, Spec }).Spec, view)
   })
@@ -177,7 +179,9 @@ function reportOf(
   // A skipped restore point lacks all its volumes.
   const isSkipped = Phase === 'skipped'
   const lost = isSkipped && Obstacle ? point.Volumes.map(({ Name }) => ({ Name, ...Obstacle })) : []
-  const Omitted = [...point.Omitted, ...lost].map((it) => {
+  const uncopied = Phase === 'ready' ? findUncopiedData(view.catalog, services, point) : []
+  const added = uncopied.map((Name) => ({ Name, Reason: 'the version before did not write to it' }))
+  const Omitted = [...point.Omitted, ...lost, ...added].map((it) => {
     const atMs = lastBackupAtMs(view, it.Name)
     return atMs === null ? it : { ...it, BackupAgeMs: Math.max(0, nowMs - atMs) }
   })

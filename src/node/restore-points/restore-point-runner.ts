@@ -1,5 +1,6 @@
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { ContainerInfo } from 'dockerode'
 import { sleep } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
@@ -130,7 +131,9 @@ export class RestorePointRunner implements AsyncDisposable {
       void rm(pathOf(id), { force: true }).catch(() => {})
     }
 
-    for (const { Id, Stack: stack = '', Phase } of open) {
+    for (const point of open) {
+      const { Id, Stack: stack = '', Phase } = point
+      const canWrite = (containerId: string) => this.#canWrite(containerId, point)
       const isWatched = (labels: Readonly<Record<string, string>>): boolean => {
         const service = serviceById(catalog(), labels['com.docker.swarm.service.id'] ?? '')
         return service !== undefined && stackOfService(service) === stack
@@ -139,7 +142,7 @@ export class RestorePointRunner implements AsyncDisposable {
       const options = { path: pathOf(Id), mayBegin: Phase === 'finishing' || Phase === 'ready' }
       this.#watches.getOrInsertComputed(Id, () => ({
         stack,
-        watch: new VisitWatch({ ...options, isWatched, calls, clock }),
+        watch: new VisitWatch({ ...options, isWatched, canWrite, calls, clock }),
       }))
     }
   }
@@ -303,13 +306,16 @@ export class RestorePointRunner implements AsyncDisposable {
     return containers
       .filter(({ Labels }) => !isOfStack(Labels['mesh.task'] ?? ''))
       .flatMap(({ Mounts }) => Mounts)
-      .some(
-        ({ RW, Source }) =>
-          RW &&
-          Source !== '' &&
-          isDataPath(Source) &&
-          copies.some(({ copy }) => containsPath(Source, copy.live)),
-      )
+      .some((mount) => writesTo(mount, copies))
+  }
+
+  /** Whether a container mounts this node's data of a restore point writable. One that is gone may have. */
+  async #canWrite(containerId: string, point: RestorePoint): Promise<boolean> {
+    const volumes = this.#ownVolumesOf(point)
+    if (volumes.length === 0) return false
+    const info = await this.#deps.calls.inspectContainer(containerId)
+    const copies = await Promise.all(volumes.map((it) => this.#open(it)))
+    return info === null || info.Mounts.some((mount) => writesTo(mount, copies))
   }
 
   #stackOfTask(taskId: string): string | undefined {
@@ -351,6 +357,20 @@ export class RestorePointRunner implements AsyncDisposable {
     for (const name of names) this.#queues.set(name, end)
   }
 }
+
+/** Whether a mount lets a container write to one of the volumes, to a part of it, or to a folder above it. */
+const writesTo = (
+  { RW, Source, Name = '' }: ContainerInfo['Mounts'][number],
+  copies: readonly LocalCopy[],
+): boolean =>
+  RW &&
+  Source !== '' &&
+  copies.some(
+    ({ sources, copy }) =>
+      sources.includes(Name) ||
+      containsPath(copy.live, Source) ||
+      (isDataPath(Source) && containsPath(Source, copy.live)),
+  )
 
 /** Waits while the engine does not answer, as after a reboot. The leader's limit ends the wait. */
 async function waitForEngine({ engine, clock, signal }: CopyContext): Promise<void> {

@@ -1,4 +1,5 @@
 // Notices the ways into a task that are no route and no port: a command, a copied file and a forwarded port.
+// It also notices another container that starts on the tasks' data.
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { z } from 'zod'
@@ -16,6 +17,8 @@ export interface VisitWatchOptions {
   readonly mayBegin: boolean
   /** Whether a container's labels are those of a task of the stack. */
   readonly isWatched: (labels: Readonly<Record<string, string>>) => boolean
+  /** Whether another container can write to the stack's data. */
+  readonly canWrite: (containerId: string) => Promise<boolean>
   readonly calls: DockerCalls
   readonly clock: Clock
 }
@@ -23,6 +26,7 @@ export interface VisitWatchOptions {
 const fileSchema = z.object({ sinceMs: z.number(), isVisited: z.boolean() })
 
 const eventSchema = z.object({
+  Type: z.string(),
   Action: z.string(),
   timeNano: z.number(),
   Actor: z.object({ ID: z.string(), Attributes: z.record(z.string(), z.string()) }),
@@ -97,15 +101,20 @@ export class VisitWatch implements Disposable {
   }
 
   async #readEvents(abortSignal: AbortSignal): Promise<void> {
-    const { calls, clock, isWatched } = this.#options
+    const { calls, clock, isWatched, canWrite } = this.#options
     const connectedAtMs = clock.nowMs()
     const stream = await calls.docker.getEvents({ since: this.#sinceMs / 1000, abortSignal })
 
     let replayed = 0
     for await (const line of readJsonLines(stream)) {
-      const { Action = '', timeNano = 0, Actor } = eventSchema.safeParse(line).data ?? {}
+      const { Type, Action = '', timeNano = 0, Actor } = eventSchema.safeParse(line).data ?? {}
       if (timeNano / 1e6 < connectedAtMs && ++replayed >= maxReplayedEvents) return this.noteVisit()
-      if (Actor === undefined || !isWatched(Actor.Attributes)) continue
+      if (Actor === undefined || Type !== 'container') continue
+      if (!isWatched(Actor.Attributes)) {
+        const isWriter = Action === 'start' && (await canWrite(Actor.ID).catch(() => true))
+        if (isWriter) return this.noteVisit()
+        continue
+      }
 
       const [, command] = /^exec_start: (.*)$/s.exec(Action) ?? []
       const isCommand = command !== undefined && !(await this.#isHealthCheck(Actor.ID, command))

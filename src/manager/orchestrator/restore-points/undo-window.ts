@@ -12,6 +12,7 @@ import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { classifyTaskMounts } from '#model/volumes/mounts.ts'
 import { isPassive } from '#model/volumes/passive-services.ts'
 import { isRollingBack, type RestorePoint } from '#model/volumes/restore-point.ts'
+import { findUncopiedData } from '#model/volumes/uncopied-data.ts'
 import { usesByName } from '#model/volumes/users.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { isInPlace, mayRun, type OwnerPass } from './owner-pass.ts'
@@ -41,6 +42,9 @@ function findOtherUse(pass: OwnerPass): string | undefined {
   const { changeSet, point, services, tasks } = pass
   const moved = point.Volumes.find((volume) => !isInPlace(changeSet, volume))
   if (moved !== undefined) return `volume ${moved.Name} was moved or restored`
+
+  const [uncopied] = findUncopiedData(changeSet.catalog, services, point)
+  if (uncopied !== undefined) return `the restore point lacks ${uncopied}`
 
   for (const { id, name, labels } of services) {
     const paths = tasks.flatMap(
