@@ -1,15 +1,11 @@
 // Turns the copies that were chosen for the volumes of one task into a plan, and into their new bodies.
 import { generateId } from '#mesh/base/ids.ts'
 import { changedImagesOf, imagesOfBackup, type ChangedImage } from '#model/backup/image-sets.ts'
-import { hasFolder, repositoriesOf } from '#model/backup/repository.ts'
+import { hasFolder, repositoriesOf, type ImageSet } from '#model/backup/repository.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type {
-  ChosenBackup,
-  VolumeRestorePlan,
-  VolumeRestoreRequest,
-} from '#model/responses/recovery.ts'
+import type { VolumeRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
 import { tasksOfService } from '#model/task.ts'
 import { adviseMove } from '#model/volumes/advice.ts'
 import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
@@ -84,7 +80,7 @@ export function prepareRestore(
   if (node !== null) warnings.push(...folderWarnings(view, scope, node, IsCopied, wanted.Empty))
 
   const Backups = sources.flatMap((it) => (it.kind === 'backup' ? it.backup : []))
-  const ChangedImages = scope.isRenamed ? [] : changedImagesSince(view, Backups)
+  const ChangedImages = scope.isRenamed ? [] : changedImagesSince(view, sources)
   const Now = formatRfc3339(clock.nowMs())
   const plan = {
     Backups,
@@ -264,17 +260,26 @@ function folderWarnings(
   })
 }
 
-/** Lists the services that ran another image when these backups were taken. */
+/** Lists the services that ran another image when these backups were taken, or these copies were set aside. */
 function changedImagesSince(
   { catalog }: ClusterView,
-  chosen: readonly ChosenBackup[],
+  sources: readonly RestoreSource[],
 ): ChangedImage[] {
-  const images = chosen.flatMap(({ Target, Repository, Snapshot }) => {
-    const repository = repositoriesOf(catalog).find(
-      (it) => it.Target === Target && hasFolder(it, Repository),
-    )
-    const backup = repository?.Backups.find(({ ID }) => Snapshot.startsWith(ID))
-    return repository && backup ? Object.entries(imagesOfBackup(repository, backup)) : []
-  })
+  const images = sources.flatMap((source) => Object.entries(imagesOfSource(catalog, source)))
   return changedImagesOf(catalog, Object.fromEntries(images))
+}
+
+function imagesOfSource(catalog: ClusterView['catalog'], source: RestoreSource): ImageSet {
+  if (source.kind === 'empty') return {}
+  if (source.kind === 'copy') {
+    const { SetAside } = source.owner.body
+    return SetAside?.Folder === source.copy.Folder ? SetAside.Images : {}
+  }
+
+  const { Target, Repository, Snapshot } = source.backup
+  const repository = repositoriesOf(catalog).find(
+    (it) => it.Target === Target && hasFolder(it, Repository),
+  )
+  const backup = repository?.Backups.find(({ ID }) => Snapshot.startsWith(ID))
+  return repository && backup ? imagesOfBackup(repository, backup) : {}
 }

@@ -78,6 +78,8 @@ export interface Volume extends TransferFields {
   readonly IsHeldForBackup?: true
   /** The owner of the restore point to which the volume returns. Its tasks stay stopped meanwhile. */
   readonly HeldForRollback?: string
+  /** The folder in which the last rollback has set the data aside, and by service the images that wrote that data. */
+  readonly SetAside?: { readonly Folder: string; readonly Images: Readonly<Record<string, string>> }
 }
 
 declare module '../catalog-object.ts' {

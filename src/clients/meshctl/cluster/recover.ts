@@ -1,4 +1,5 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
+import type { ChangedImage } from '#model/backup/image-sets.ts'
 import { countOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
 import type {
@@ -15,6 +16,7 @@ import { CommandError, exitCodes, formatError, toCommandError } from '../session
 import { createRepeat, type Repeat } from '../session/repeat.ts'
 import { readText } from '../session/read-text.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
+import { chooseImages, withSavedImages } from '../volume/restore-images.ts'
 import { restoreMount } from '../volume/restore-mount.ts'
 import {
   describeBackup,
@@ -103,8 +105,12 @@ export async function recoverCluster(
   }
   // Data that is newer than the chosen state may need other images or secrets than that has.
   const at = At === undefined ? undefined : plan.TakenAt
-  await restoreMounts(session, Mounts, at, fail)
-  await restoreVolumes(session, lost, plan, at, fail)
+  const changed = chooseImages(session, await planFailovers(session, lost, at), { images: true })
+  const restoreData = async (): Promise<void> => {
+    await restoreMounts(session, Mounts, at, fail)
+    await restoreVolumes(session, lost, { ...plan, changed }, at, fail)
+  }
+  await withSavedImages(session, changed, restoreData, { detach: true })
 
   if (failures.length === 0) {
     const images = pushAgain.length > 0 ? ', except for the images named above' : ''
@@ -225,6 +231,23 @@ function describeVolume(
   return `Volume ${Name} still has its data on ${FoundOn}. Repeat any change to its services or secrets that the state lacks.`
 }
 
+/** Returns the plans for the volumes that still wait for their backups. The restore itself reports a failure. */
+async function planFailovers(
+  { client }: Session,
+  volumes: readonly LostVolume[],
+  At: string | undefined,
+): Promise<VolumeRestorePlan[]> {
+  const plans: VolumeRestorePlan[] = []
+  for (const { ID, NodeID: Node } of volumes.filter(({ FoundOn }) => FoundOn === undefined)) {
+    const planning = client.call('POST /mesh/volumes/{}/failover', ID, { body: { At, Node } })
+    await planning.then(
+      (plan) => plans.push(plan),
+      () => {},
+    )
+  }
+  return plans
+}
+
 const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') || 0
 
 /**
@@ -234,7 +257,7 @@ const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') 
 async function restoreVolumes(
   session: RecoverySession,
   volumes: readonly LostVolume[],
-  state: Pick<RecoveryPlan, 'TakenAt'>,
+  state: Pick<RecoveryPlan, 'TakenAt'> & { readonly changed: readonly ChangedImage[] },
   At: string | undefined,
   fail: OnFailure,
 ): Promise<void> {
@@ -249,13 +272,16 @@ async function restoreVolumes(
 
     const request = { At, Node: NodeID }
     const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
+    // The first plan may have failed, so that this service was not stopped.
+    const unstopped = plan.ChangedImages?.find(
+      ({ Service }) => !state.changed.some((it) => it.Service === Service),
+    )
+    if (unstopped)
+      throw new CommandError(exitCodes.conflict, { what: describeChangedImage(unstopped) })
+
     for (const line of describeSources(plan)) io.out(`${line}\n`)
     printWarnings(session, {
-      Warnings: [
-        ...plan.Warnings,
-        ...(plan.ChangedImages ?? []).map(describeChangedImage),
-        ...warnOfOlderState(state, plan),
-      ],
+      Warnings: [...plan.Warnings, ...warnOfOlderState(state, plan)],
     })
     const { TransferID } = await startConfirmed(session, 'failover', ID, request, plan)
     if (TransferID !== undefined) transfers.set(TransferID, Name)

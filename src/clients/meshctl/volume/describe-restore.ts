@@ -61,4 +61,4 @@ export function warningsOf(plan: VolumeRestorePlan): readonly string[] {
 
 /** Says which image a service has, and which it had at the time of a backup. */
 export const describeChangedImage = ({ Service, Current, Saved }: ChangedImage): string =>
-  `${Service} has the image ${abbreviateImage(Current)}, but had ${abbreviateImage(Saved)} when the backup was taken`
+  `${Service} has the image ${abbreviateImage(Current)}, but had ${abbreviateImage(Saved)} when that data was saved`

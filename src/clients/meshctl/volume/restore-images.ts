@@ -6,6 +6,7 @@ import { imageLabel } from '#model/service.ts'
 import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { refusalFor } from '../access/risk-texts.ts'
 import { shortImage } from '../output/format.ts'
+import type { WaitFlags } from '../rollout/wait.ts'
 import { findService } from '../service/find-service.ts'
 import { setServicesState } from '../service/start-stop.ts'
 import { printWarnings, type Session } from '../session/session.ts'
@@ -48,6 +49,7 @@ export async function withSavedImages(
   session: Session,
   changed: readonly ChangedImage[],
   restore: () => Promise<void>,
+  startFlags: WaitFlags = {},
 ): Promise<void> {
   if (changed.length === 0) return restore()
   const services = await Promise.all(changed.map(({ Service }) => findService(session, Service)))
@@ -63,7 +65,7 @@ export async function withSavedImages(
     printWarnings(session, { Warnings: [warning] })
     throw error
   }
-  await setServicesState('start', session, running, {})
+  await setServicesState('start', session, running, startFlags)
 }
 
 const setImage = (session: Session, { Service, Saved }: ChangedImage): Promise<void> =>

@@ -1,4 +1,5 @@
 // Takes a stack back to its restore point: its tasks stop, its specs and data return, and its tasks start.
+import { imageSetOf } from '#model/backup/image-sets.ts'
 import { findReturnObstacle, returnToRestorePoint } from '#model/data-rollback.ts'
 import { dependsOn } from '#model/dependencies.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -136,6 +137,12 @@ function commit(pass: OwnerPass): RestorePoint {
 
   const Reason = findReturnObstacle(point, services, changeSet)
   if (Reason !== null) return giveUp(pass, { Reason })
+
+  const SetAside = { Folder: Rollback.Folder, Images: imageSetOf(changeSet.catalog, services) }
+  for (const volume of point.Volumes.flatMap(({ ID }) => changeSet.volumes.get(ID) ?? [])) {
+    changeSet.volumes.replace(volume, { ...volume.body, SetAside })
+  }
+
   const Index = changeSet.catalog.index
   return inPhase({ ...rest, Rollback: { ...Rollback, Index } }, 'installing', changeSet.nowMs)
 }

@@ -4,17 +4,21 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { obstacleOf } from '#manager/backup/planning/plan.ts'
+import { withImageSet } from '#model/backup/image-sets.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
 import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
 import { mountRepositoryName, volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
+import { deleteChange } from '#model/catalog-object.ts'
 import { presetLabelsOf } from '#model/cluster/node-preset.ts'
 import { nodeById } from '#model/node.ts'
 import type { RecoveryPlan } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { servicesOf } from '#model/service.ts'
+import { completeTransfer } from '#model/volumes/transfer-groups.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
-import { password, snapshotOf, startCluster } from './backed-up-cluster.ts'
+import { password, snapshotOf, startCluster, toBackup } from './backed-up-cluster.ts'
 
 const Address = 's3:moved/offsite'
 const request = { Address, Password: password, Confirmed: 'aaaaaaaa' }
@@ -181,6 +185,38 @@ test('a recovery of a chosen state takes no data that is newer than that state',
   assert.match(err, /volume data has no backup/)
   assert.deepEqual([code, cluster.volumes()[0]?.Transfer], [1, undefined])
   assert.match((await cluster.meshctl('volume', 'restore', 'data')).out, /bbbbbbbb/)
+})
+
+test('a service whose image has changed since the backup waits, and returns to the image of its data', async () => {
+  await using cluster = await loseCluster(async (lost) => {
+    const { catalog } = lost.api.mesh.view()
+    const [repository = assert.fail()] = repositoriesOf(catalog)
+    const backedUp = { ...repository, Backups: [toBackup(snapshotOf('b', 3))] }
+    lost.api.mesh.apply([updateRepository(catalog, withImageSet(backedUp, { db: 'earlier:1' }))])
+  })
+  cluster.targets.set(`${Address}/volume-data-data0000`, [snapshotOf('b', 3)])
+  const stateOfService = () =>
+    servicesOf(cluster.catalog()).map(({ template, mesh }) => [template.image, mesh.isStopped])
+
+  const duringRestore = new Set<unknown>()
+  const onSleep = () => {
+    const tasks = cluster.catalog().list('task')
+    cluster.api.mesh.apply(tasks.map(({ id }) => deleteChange('task', id, null)))
+    const [volume] = volumesOf(cluster.catalog())
+    if (volume?.body.Transfer === undefined) return
+    duringRestore.add(stateOfService()[0]?.[1])
+    const now = new Date().toISOString()
+    const ended = completeTransfer(cluster.catalog(), volume.body, volume.body.Transfer, now)
+    cluster.api.mesh.apply([updateVolume(volume, ended)])
+  }
+  const command = ['cluster', 'recover', Address, '--yes']
+  const { code, out, err } = await meshctl(cluster.api.socketPath, command, {
+    secret: password,
+    onSleep,
+  })
+  assert.equal(code, 0, err)
+  assert.match(out, /but had earlier:1 .* returns to that image/)
+  assert.deepEqual([[...duringRestore], stateOfService()], [[true], [['earlier:1', false]]])
 })
 
 test("neither a drill nor another cluster's snapshot starts backups, until a recovery does", async () => {

@@ -355,6 +355,19 @@ test('a restore of data from another image stops, unless that is accepted', asyn
   assert.equal(cluster.stateOfWeb(), 'app_web runs')
 })
 
+test('so does a restore of what a rollback has set aside', async () => {
+  await using cluster = await startStack()
+  const { mesh } = cluster.api
+  const copy = cluster.reportCopies()
+  const SetAside = { Folder: copy.slice('n2/'.length), Images: { app_web: 'web:2' } }
+  for (const volume of volumesOf(mesh.view().catalog)) {
+    mesh.apply([updateVolume(volume, { ...volume.body, SetAside })])
+  }
+  const { code, err } = await cluster.meshctl('volume', 'restore', 'rows', '--from', copy, '--yes')
+  assert.equal(code, 4)
+  assert.match(err, /app_web has the image app_web, but had web:2 [^]*add --images/)
+})
+
 test('with --images, the service stands still until it has both the data and the image', async () => {
   await using cluster = await startReleasedStack()
   const { code, err, states } = await cluster.restoreWithImages()
