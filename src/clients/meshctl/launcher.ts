@@ -65,8 +65,10 @@ function load(name: string): unknown {
 /** Returns the cache of a command, in a folder that ends with the login. Null if the user has none. */
 function findCachePath(words: readonly string[]): string | null {
   const runtimeDir = process.env['XDG_RUNTIME_DIR']
-  // After `sudo -E`, the folder is another user's, who must not supply our code.
-  if (!runtimeDir || orNull(() => statSync(runtimeDir).uid) !== process.getuid?.()) return null
+  // Another user must not supply our code, as the folder's owner could after `sudo -E`.
+  const stats = runtimeDir ? orNull(() => statSync(runtimeDir)) : null
+  const isPrivate = stats !== null && stats.uid === process.getuid?.() && (stats.mode & 0o022) === 0
+  if (!runtimeDir || !isPrivate) return null
 
   const completed = completedWords(words)
   const [first = '', second = ''] = completed ?? words

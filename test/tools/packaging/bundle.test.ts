@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import {
+  chmodSync,
   globSync,
   mkdtempDisposableSync,
   mkdtempSync,
@@ -126,6 +127,9 @@ test('the code cache of a command holds what it ran, and only of this build', as
   }
 
   await assert.rejects(run('service', 'nonsense'))
+  chmodSync(runtime.path, 0o777)
+  await run('service', 'ls')
+  chmodSync(runtime.path, 0o700)
   assert.deepEqual(readdirSync(runtime.path), [])
 
   const first = await save()
