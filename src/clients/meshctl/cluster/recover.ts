@@ -1,5 +1,4 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
-import type { ChangedImage } from '#model/backup/image-sets.ts'
 import { countOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
 import type {
@@ -106,11 +105,10 @@ export async function recoverCluster(
   // Data that is newer than the chosen state may need other images or secrets than that has.
   const at = At === undefined ? undefined : plan.TakenAt
   const changed = chooseImages(session, await planFailovers(session, lost, at), { images: true })
-  const restoreData = async (): Promise<void> => {
-    await restoreMounts(session, Mounts, at, fail)
-    await restoreVolumes(session, lost, { ...plan, changed }, at, fail)
-  }
-  await withSavedImages(session, changed, restoreData, { detach: true })
+  // The images return before any data, so that no service has to wait for the volumes of others.
+  await withSavedImages(session, changed, () => Promise.resolve(), { detach: true })
+  await restoreMounts(session, Mounts, at, fail)
+  await restoreVolumes(session, lost, plan, at, fail)
 
   if (failures.length === 0) {
     const images = pushAgain.length > 0 ? ', except for the images named above' : ''
@@ -257,7 +255,7 @@ const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') 
 async function restoreVolumes(
   session: RecoverySession,
   volumes: readonly LostVolume[],
-  state: Pick<RecoveryPlan, 'TakenAt'> & { readonly changed: readonly ChangedImage[] },
+  state: Pick<RecoveryPlan, 'TakenAt'>,
   At: string | undefined,
   fail: OnFailure,
 ): Promise<void> {
@@ -272,12 +270,9 @@ async function restoreVolumes(
 
     const request = { At, Node: NodeID }
     const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
-    // The first plan may have failed, so that this service was not stopped.
-    const unstopped = plan.ChangedImages?.find(
-      ({ Service }) => !state.changed.some((it) => it.Service === Service),
-    )
-    if (unstopped)
-      throw new CommandError(exitCodes.conflict, { what: describeChangedImage(unstopped) })
+    // The first plan may have failed, so that this image has not returned.
+    const [changed] = plan.ChangedImages ?? []
+    if (changed) throw new CommandError(exitCodes.conflict, { what: describeChangedImage(changed) })
 
     for (const line of describeSources(plan)) io.out(`${line}\n`)
     printWarnings(session, {

@@ -187,7 +187,7 @@ test('a recovery of a chosen state takes no data that is newer than that state',
   assert.match((await cluster.meshctl('volume', 'restore', 'data')).out, /bbbbbbbb/)
 })
 
-test('a service whose image has changed since the backup waits, and returns to the image of its data', async () => {
+test('a service whose image has changed since the backup returns to that image before its data arrives', async () => {
   await using cluster = await loseCluster(async (lost) => {
     const { catalog } = lost.api.mesh.view()
     const [repository = assert.fail()] = repositoriesOf(catalog)
@@ -204,7 +204,7 @@ test('a service whose image has changed since the backup waits, and returns to t
     cluster.api.mesh.apply(tasks.map(({ id }) => deleteChange('task', id, null)))
     const [volume] = volumesOf(cluster.catalog())
     if (volume?.body.Transfer === undefined) return
-    duringRestore.add(stateOfService()[0]?.[1])
+    duringRestore.add(stateOfService()[0]?.[0])
     const now = new Date().toISOString()
     const ended = completeTransfer(cluster.catalog(), volume.body, volume.body.Transfer, now)
     cluster.api.mesh.apply([updateVolume(volume, ended)])
@@ -216,7 +216,7 @@ test('a service whose image has changed since the backup waits, and returns to t
   })
   assert.equal(code, 0, err)
   assert.match(out, /but had earlier:1 .* returns to that image/)
-  assert.deepEqual([[...duringRestore], stateOfService()], [[true], [['earlier:1', false]]])
+  assert.deepEqual([[...duringRestore], stateOfService()], [['earlier:1'], [['earlier:1', false]]])
 })
 
 test("neither a drill nor another cluster's snapshot starts backups, until a recovery does", async () => {
