@@ -1,0 +1,131 @@
+// Restore points of a site that stores each request in a database: joint updates, backups and single services.
+import assert from 'node:assert/strict'
+import { after, before, describe, test } from 'node:test'
+import type { BackupReport } from '#model/responses/backups.ts'
+import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
+import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
+import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
+import { importImage } from '#test/support/docker/program-image.ts'
+import { SwarmApi } from '#test/support/docker/swarm-api.ts'
+import { waitFor } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
+
+const rows = '/var/lib/mysql/rows'
+const damage = `echo damaged >${rows}`
+
+/** With `DB`, the first page asks that host. Otherwise it adds a row, and answers with the first row. */
+const page = `#!/bin/sh
+echo Content-Type: text/plain; echo
+[ -z "$DB" ] || exec wget -qO- "http://$DB/"
+echo row >>${rows}; head -n 1 ${rows}
+`
+
+const serviceOf = (script: string, labels = {}) => ({
+  image: 'rows:1',
+  command: ['sh', '-c', `${script}; exec httpd -f -h /www`],
+  stop_signal: 'SIGKILL',
+  deploy: { labels, update_config: { monitor: '2s' } },
+})
+
+function fileOf({ web = 'true', db = 'true' }, others: object = {}): string {
+  const services = {
+    db: {
+      ...serviceOf(`[ -e ${rows} ] || echo good >${rows}; ${db}`),
+      volumes: ['data:/var/lib/mysql'],
+    },
+    web: {
+      ...serviceOf(web, { 'mesh.route': `${releasedHost}:80` }),
+      environment: { DB: 'db' },
+      depends_on: ['db'],
+      volumes: ['uploads:/uploads'],
+    },
+  }
+  return JSON.stringify({
+    services: { ...services, ...others },
+    volumes: { data: {}, uploads: {} },
+  })
+}
+
+const place = (_lan: unknown, number: number) =>
+  ({ role: number === 1 ? 'manager' : 'worker' }) as const
+
+describe('restore points of a site with a database', { skip: enginesUnavailable() }, () => {
+  const scope = new AsyncDisposableStack()
+  let fixture: EngineFixture
+  let site: ReleasedSite
+
+  const run = (...args: string[]): Promise<string> => ok(fixture.machines[0], ...args)
+  const countRows = async (): Promise<number> =>
+    Number(await run('exec', 'released_db', 'grep', '-c', 'row', rows))
+  const waitForAnswer = (answer: string) =>
+    waitFor(`the site answers ${answer}`, async () => (await site.get('/')) === answer)
+
+  before(async () => {
+    fixture = scope.use(await EngineFixture.ofEngines(['current', 'current', 'current'], { place }))
+    await importImage(fixture, 'rows:1', {
+      programs: [],
+      files: { '/www/cgi-bin/index.cgi': page },
+    })
+    await importImage(fixture, 'rows:2', { programs: [], files: { '/www/index.html': 'second' } })
+    site = await ReleasedSite.start(fixture, fileOf({}), 'good')
+    // Each request starts two scripts.
+    site.pauseMs = 500
+  })
+  after(() => scope.disposeAsync())
+
+  for (const [name, release] of Object.entries({
+    site: { db: damage, web: 'exit 1' },
+    database: { db: `${damage}; exit 1`, web: 'echo new' },
+  })) {
+    test(`a deploy of both services is undone if the ${name} crashes`, async () => {
+      const before = await countRows()
+      const { code, output, answers, visits } = await site.release(fileOf(release))
+      assert.deepEqual([code, answers], [7, ['good']], output)
+      assert.match(output, /undone, data included/)
+      // The leader has asked the old task for the page too.
+      assert.equal(await countRows(), before + visits.length + 1)
+    })
+  }
+
+  test('a good deploy of both fails no request, and its restore point becomes a backup', async () => {
+    const api = new SwarmApi(fixture.machines[0].daemon.socketPath)
+    await run('backup', 'target', 'add', 'local', 'node:n1')
+    await run('backup', 'run', 'released')
+
+    const release = { db: `echo migrated >>${rows}`, web: 'echo new' }
+    const { code, output, answers } = await site.release(fileOf(release))
+    assert.deepEqual([code, answers], [0, ['good']], output)
+    const isStored = async () => {
+      const text = await api.call('GET', '/mesh/backups?name=released_data')
+      const [report] = JSON.parse(text) as BackupReport[]
+      return report?.Backups.length === 2 && report.Running === undefined
+    }
+    await waitFor('the restore point is stored', isStored, 120_000)
+
+    await run('volume', 'restore', '--yes', 'released_data')
+    await waitForAnswer('good')
+    // The database migrates at each start, so a backup from after the deploy would give two such rows.
+    assert.equal(Number(await run('exec', 'released_db', 'grep', '-c', 'migrated', rows)), 1)
+    await run('backup', 'target', 'rm', '--yes', 'local')
+  })
+
+  test('`service rollback --data` returns the image and the data of one service', async () => {
+    const before = await countRows()
+    await run('service', 'update', '--no-resolve-image', '--image', 'rows:2', 'released_db')
+    await waitForAnswer('second')
+    await run('exec', 'released_db', 'sh', '-c', damage)
+
+    const output = await run('service', 'rollback', '--data', '--yes', 'released_db')
+    assert.match(output, /return released_data to the restore point/)
+    assert.equal(await countRows(), before)
+    await waitForAnswer('good')
+  })
+
+  test('beside a service that may be a tunnel, a broken release pauses and names it', async () => {
+    const tunnel = serviceOf('true')
+    assert.equal((await site.release(fileOf({ web: 'echo new' }, { tunnel }))).code, 0)
+    const { code, output } = await site.release(fileOf({ web: 'exit 1' }, { tunnel }))
+    assert.equal(code, 1, output)
+    assert.match(output, /not rolled back, because released_tunnel was running.*rollback --data/)
+  })
+})
