@@ -6,7 +6,7 @@ import { projectMachine, roles, type MachineName } from './cluster.ts'
 import { hostPort, hostPortService } from './kept-port.ts'
 import type { SoakOperator } from './operator.ts'
 import { failOver, rebootLocked, returnToSnapshot } from './recoveries.ts'
-import { deployBroken, undoLastDeploy } from './releases.ts'
+import { deployAndReturnData, deployBroken, deployDamaging, undoLastDeploy } from './releases.ts'
 import {
   brokenVersion,
   floatingAddress,
@@ -180,6 +180,16 @@ export const actions: Readonly<Record<string, SoakAction>> = {
       await operator.run(`${operator.deployCommand('news', brokenVersion('500', unique))} --detach`)
       await deployBroken(operator, brokenVersion('crash', unique))
     },
+  },
+  'deploy a release that damages its data': {
+    weight: 2,
+    group: 'diary',
+    run: (operator, { unique }) => deployDamaging(operator, brokenVersion('crash', unique)),
+  },
+  'deploy a release and roll it back with its data': {
+    weight: 2,
+    group: 'diary',
+    run: (operator, { unique }) => deployAndReturnData(operator, unique),
   },
   'add a stack': { weight: 2, group: 'preview', run: deployPreview, inverse: removePreview },
   'remove a stack and deploy it again': {
@@ -445,6 +455,7 @@ export async function setUp(operator: SoakOperator): Promise<void> {
     `service create --detach --no-resolve-image --name ${hostPortService} --mode global -p mode=host,published=${hostPort},target=80 ${image}`,
     `${operator.deployCommand('shop', '0')} --detach`,
     operator.deployCommand('blog', '0'),
+    `${operator.deployCommand('diary', '0')} --detach`,
     operator.deployCommand('news', '0'),
     'backup target add local node:n1',
   ]

@@ -71,6 +71,7 @@ export async function observe(operator: SoakOperator): Promise<HealedState> {
     ...servicesOf('shop'),
     ...servicesOf('blog'),
     ...servicesOf('news'),
+    ...servicesOf('diary'),
   ]
   const networkIds = networks.map(({ Id }) => Id)
   return {

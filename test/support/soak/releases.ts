@@ -1,6 +1,7 @@
-// The actions of the soak test on the stack `news`, which no other action changes. Each action must leave
-// the stack at its first version, whatever faults strike meanwhile.
+// The actions of the soak test on the stacks `news` and `diary`, which no other action changes. Each action
+// must leave its stack at its first version, whatever faults strike meanwhile.
 import { exitCodes } from '#clients/meshctl/session/command-error.ts'
+import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import type { SoakOperator } from './operator.ts'
 
 const atFirstVersion = { 'version news_web': '0', 'secret news_web': 'news-0' }
@@ -24,4 +25,59 @@ export async function undoLastDeploy(operator: SoakOperator, detach: string): Pr
     return code === 0 || code === exitCodes.conflict
   })
   operator.expect(atFirstVersion)
+}
+
+/** Deploys a version that deletes the ledger and crashes. If a fault rules out the undo, the operator steps in. */
+export async function deployDamaging(operator: SoakOperator, version: string): Promise<void> {
+  const deploy = operator.deployCommand('diary', version)
+  let isPaused = false
+  await operator.insist(`the failure of ${version}`, async () => {
+    const { code, out, err } = await operator.output(deploy)
+    if (code === 0) operator.history.acceptedBrokenVersions.push(version)
+    isPaused = code === exitCodes.error && /paused/.test(out + err)
+    return code === 0 || code === exitCodes.rolledBack || isPaused
+  })
+
+  // The release has confirmed no write, so only the lack of a restore point excuses a loss.
+  if (isPaused && !(await returnDiary(operator))) {
+    operator.history.restores.push({ service: 'diary_db', startMs: 0, endMs: Date.now() })
+  }
+  operator.expect({ 'version diary_db': '0' })
+}
+
+/** Deploys a good version, and returns to its restore point. That gives up the writes since the deploy began. */
+export async function deployAndReturnData(operator: SoakOperator, version: string): Promise<void> {
+  const startMs = Date.now()
+  await operator.insist(operator.deployCommand('diary', version))
+  await returnDiary(operator)
+  operator.history.restores.push({ service: 'diary_db', startMs, endMs: Date.now() })
+  operator.expect({ 'version diary_db': '0' })
+}
+
+/** Brings `diary` back to its first version. Returns false if there was no restore point, as after a move. */
+async function returnDiary(operator: SoakOperator): Promise<boolean> {
+  const rollback = 'stack rollback --data --yes diary'
+  let hasData = true
+  await operator.insist(rollback, async () => {
+    const { code } = await operator.output(rollback)
+    if (code !== exitCodes.conflict) return code === 0
+
+    const phase = await readPhase(operator)
+    if (phase !== 'none' && phase !== 'skipped') return phase === 'restored'
+    hasData = false
+    return true
+  })
+  if (!hasData) await operator.insist(operator.deployCommand('diary', '0'))
+  return hasData
+}
+
+/** Returns the phase of the restore point of `diary`, or null if no manager answers. */
+async function readPhase(
+  operator: SoakOperator,
+): Promise<RestorePointReport['Phase'] | 'none' | null> {
+  const manager = await operator.findManager()
+  return operator.get<RestorePointReport>(manager, '/mesh/restore-points/diary').then(
+    ({ Phase }) => Phase,
+    (error: unknown) => (String(error).includes('has no restore point') ? 'none' : null),
+  )
 }

@@ -17,7 +17,7 @@ export const pushedImage = 'soak/pushed:1'
 
 export const brokenPrefix = 'broken-'
 
-/** Returns a version whose tasks exit at once, or answer every request with 500 and that version. */
+/** Returns a version whose tasks delete their ledger and exit, or answer every request with 500 and that version. */
 export const brokenVersion = (defect: 'crash' | '500', unique: string): string =>
   `${brokenPrefix}${defect}-${unique}`
 
@@ -26,7 +26,7 @@ export const brokenVersion = (defect: 'crash' | '500', unique: string): string =
  * outcomes. A task that finds its volume locked by another task notes that in the ledger.
  */
 const start = `#!/bin/sh
-case $VERSION in ${brokenVersion('crash', '*')}) exit 1 ;; esac
+case $VERSION in ${brokenVersion('crash', '*')}) rm -f /data/ledger; exit 1 ;; esac
 call_witness() {
   [ -n "$WITNESS" ] || return
   outcome=$(timeout 5 wget -qO- "http://$WITNESS/cgi-bin/app" 2>&1)
@@ -138,6 +138,15 @@ const stacks = {
   },
   // Its updates have meshctl's defaults.
   news: { web: { deploy: { replicas: 2, update_config: undefined } } },
+  // Its route is the only way in, so a broken release is undone with its data.
+  diary: {
+    db: {
+      hasVolume: true,
+      environment: { WITNESS: '' },
+      deploy: { update_config: undefined, rollback_config: undefined },
+      keys: { networks: ['default'] },
+    },
+  },
   preview: {
     auth: { keys: { image: pushedImage }, labels: { 'mesh.sleep': '10s' } },
     db: { ...database, environment: { STOP_DELAY: '8' } },
@@ -234,7 +243,7 @@ const call = (caller: string, host: string, service: string, options?: Partial<S
   })
 
 /** The services whose ledgers the clients write to. */
-export const databases = ['shop_db', 'blog_db'] as const
+export const databases = ['shop_db', 'blog_db', 'diary_db'] as const
 
 export const probes: readonly SiteProbe[] = [
   visit('shop_web', { isPromised: true }),
@@ -250,6 +259,7 @@ export const probes: readonly SiteProbe[] = [
   visit('blog_api', { isPromised: true }),
   visit('blog_db'),
   visit('news_web', { isPromised: true }),
+  visit('diary_db'),
   visit('preview_auth'),
   visit('preview_db', { isForbidden: true, isStranger: true }),
   visit('wiki_web', { isPromised: true }),
