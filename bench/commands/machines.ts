@@ -93,10 +93,11 @@ export class MeasuredCluster {
     const pids = this.engines.flatMap(
       ({ host }) => String(execFileSync('ip', ['netns', 'pids', host.name])).match(/\d+/g) ?? [],
     )
-    const secondsOf = (pid: number): number => cpuSeconds(pid) + exitedChildrenSeconds(pid)
     return pids.reduce((ms, pid) => ms + 1000 * (orNull(() => secondsOf(Number(pid))) ?? 0), 0)
   }
 }
+
+const secondsOf = (pid: number): number => cpuSeconds(pid) + exitedChildrenSeconds(pid)
 
 async function startEngines(
   count: number,

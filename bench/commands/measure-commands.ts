@@ -107,6 +107,13 @@ interface Comparison {
   readonly theirs: () => Promise<Cost>
 }
 
+const totalOf = ({ clientMs, machinesMs }: Cost): number => clientMs + machinesMs
+
+const median = (samples: readonly number[]): string => formatNumber(quantile(samples, 0.5))
+
+const describe = (costs: readonly Cost[]): string =>
+  `${median(costs.map((it) => it.clientMs))} + ${median(costs.map((it) => it.machinesMs))}`
+
 async function compare(comparison: Comparison, rounds: number): Promise<Result> {
   const { name, peer, atMost } = comparison
   const ours: Cost[] = []
@@ -116,17 +123,7 @@ async function compare(comparison: Comparison, rounds: number): Promise<Result> 
     ours.push(await comparison.ours())
   }
 
-  const totalsOf = (costs: Cost[]): number[] => costs.map((it) => it.clientMs + it.machinesMs)
-  const ratios = ratiosOf(totalsOf(ours), totalsOf(theirs))
-  const median = (costs: Cost[], part: keyof Cost): string =>
-    formatNumber(
-      quantile(
-        costs.map((it) => it[part]),
-        0.5,
-      ),
-    )
-  const describe = (costs: Cost[]): string =>
-    `${median(costs, 'clientMs')} + ${median(costs, 'machinesMs')}`
+  const ratios = ratiosOf(ours.map(totalOf), theirs.map(totalOf))
   const spread = `client + machines: ${describe(ours)} against ${describe(theirs)} ms; ${formatSpread(ratios)}`
   return { name, value: quantile(ratios, 0.5), unit: `× ${peer}`, target: { atMost }, spread }
 }

@@ -85,8 +85,9 @@ function variablesOf(
   scope: Parameters<typeof readEnvFile>[1],
 ): Map<string, string> {
   const variables = new Map<string, string>()
-  for (const path of paths)
+  for (const path of paths) {
     readEnvFile({ path, text: read(path), syntax: 'compose' }, scope, variables)
+  }
   return variables
 }
 

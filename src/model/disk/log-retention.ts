@@ -19,12 +19,21 @@ export interface EndedTask extends Pick<KeptLog, 'taskId' | 'serviceId' | 'slot'
   readonly hasFailed: boolean
 }
 
+interface LogLimit {
+  readonly logs: number
+  readonly bytes: number
+}
+
 /** The most that is kept of one task, of one service on a node, and on a node. */
-export const keptLogLimits = {
+export const keptLogLimits: {
+  readonly task: { readonly lines: number; readonly bytes: number }
+  readonly service: LogLimit
+  readonly node: LogLimit
+} = {
   task: { lines: 2000, bytes: 256 * 1024 },
   service: { logs: 100, bytes: 16 * 1024 * 1024 },
   node: { logs: 5000, bytes: 128 * 1024 * 1024 },
-} as const
+}
 
 const keptMs = 7 * 24 * 3_600_000
 
@@ -55,7 +64,7 @@ export function findSurplusLogs(logs: readonly KeptLog[], nowMs: number): KeptLo
 }
 
 /** Selects the first failures and then the other logs, each from the newest on, up to a limit. */
-function fitInto(logs: readonly KeptLog[], limit: { logs: number; bytes: number }): KeptLog[] {
+function fitInto(logs: readonly KeptLog[], limit: LogLimit): KeptLog[] {
   const rank = ({ outcome }: KeptLog): number => (outcome === 'first' ? 0 : 1)
   let bytes = 0
   return logs

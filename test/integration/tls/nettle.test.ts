@@ -39,8 +39,9 @@ test('every signature verifies, also with a short key or a short half', () => {
 })
 
 test('a key outside the group signs nothing', () => {
-  for (const byte of [0, 255])
+  for (const byte of [0, 255]) {
     assert.equal(signer.sign(Buffer.alloc(48, byte), randomBytes(48)), null)
+  }
 })
 
 test('no nonce repeats, in one thread or across threads', async () => {
@@ -54,8 +55,9 @@ test('no nonce repeats, in one thread or across threads', async () => {
   })
   const signatures = (await Promise.all(threads)).flat()
   assert.equal(new Set(signatures.map((it) => it.slice(0, 96))).size, 150)
-  for (const it of signatures)
+  for (const it of signatures) {
     assert.ok(verifies('sha384', data, publicKey, Buffer.from(it, 'hex')))
+  }
 })
 
 /** Completes a handshake of `node:tls` with a context of the edge, and returns the calls of Nettle. */

@@ -79,11 +79,12 @@ export async function extractFile(
     const { type, linkpath = '', mode = 0o644, uid = 0, gid = 0, mtime } = entry
     if (type === 'SymbolicLink') await symlink(linkpath, partial)
     else if (type !== 'File') break
-    else
+    else {
       await pipeline(
         entry.body,
         createWriteStream(partial, { flags: 'wx', mode: mode & 0o777, highWaterMark: chunkBytes }),
       )
+    }
 
     if (keepsOwner) await lchown(partial, uid, gid)
     if (mtime !== undefined) await lutimes(partial, mtime, mtime)

@@ -116,8 +116,9 @@ test('a target is a service, a slot, a node, or the id or name of a task', async
   )
 })
 
+const call = (line: string) => meshctl(manager.socketPath, line.split(' '))
+
 test('run and cp refuse a wrong line, and say that the process runtime lacks them', async () => {
-  const call = (line: string) => meshctl(manager.socketPath, line.split(' '))
   for (const line of [
     'run web',
     'run -t web sh',

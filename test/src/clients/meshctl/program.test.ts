@@ -38,15 +38,16 @@ test('--help defines no command, and completion only the one that is typed', asy
   ])
 })
 
-test('a query is defined as in its whole command', async () => {
-  const find = async (args: string[], [noun, verb]: string[]) => {
-    const program = await createProgram({ env: {} } as CliIo, args)
-    const { commands = [] } = program.commands.find((it) => it.name() === noun) ?? {}
-    return {
-      count: commands.length,
-      help: commands.find((it) => it.name() === verb)?.helpInformation(),
-    }
+const find = async (args: string[], [noun, verb]: string[]) => {
+  const program = await createProgram({ env: {} } as CliIo, args)
+  const { commands = [] } = program.commands.find((it) => it.name() === noun) ?? {}
+  return {
+    count: commands.length,
+    help: commands.find((it) => it.name() === verb)?.helpInformation(),
   }
+}
+
+test('a query is defined as in its whole command', async () => {
   for (const line of [
     'service ls',
     'service ps',
@@ -66,8 +67,9 @@ test('each connection flag may stand before the command', async () => {
     .filter((it) => it.required)
     .flatMap((it) => [it.short ?? [], it.long ?? []].flat())
   assert.equal(spellings.length, 5)
-  for (const flag of spellings)
+  for (const flag of spellings) {
     assert.deepEqual(await commandsOf(flag, 'x', 'node'), ['node'], flag)
+  }
 })
 
 test('output that a full disk does not take is an error', () => {
