@@ -130,8 +130,8 @@ secrets:
 
   test('one command returns the code and the column that a migration has erased', async () => {
     const [n1] = fixture.machines
-    const columns = () =>
-      ok(n1, 'exec', 'released_db', 'psql', '-U', 'postgres', '-c', 'select * from products')
+    const psql = ['psql', 'postgresql://postgres:secret@127.0.0.1']
+    const columns = () => ok(n1, 'exec', 'released_db', ...psql, '-c', 'select * from products')
     assert.equal((await site.release(fileOf('v2'))).code, 0)
     const before = await columns()
     await site.release(fileOf('erase'), '--timeout=60s')
