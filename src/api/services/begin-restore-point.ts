@@ -33,7 +33,12 @@ import {
   type RestorePoint,
 } from '#model/volumes/restore-point.ts'
 import { mountsOfSlots } from '#model/volumes/users.ts'
-import { isOnSharedStorage, volumesNamed, type VolumeView } from '#model/volumes/volume.ts'
+import {
+  findOwnVolume,
+  isOnSharedStorage,
+  volumesNamed,
+  type VolumeView,
+} from '#model/volumes/volume.ts'
 import { conflict } from '../server/api-error.ts'
 import { isUnproven } from './rollback-target.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
@@ -182,9 +187,7 @@ function planRestorePoint(
   for (const service of services) {
     const uses = withKeptFolders(catalog, service, mountsOfSlots(service, writesData)).flatMap(
       (mount) => {
-        const volume = volumesNamed(catalog, mount.source).find((it) =>
-          it.body.Services.includes(service.name),
-        )
+        const volume = findOwnVolume(volumesNamed(catalog, mount.source), service.name)
         if (volume && isInExcludedPart({ service, mount }, volume.body)) return []
         return { mount, volume, Reason: findReasonToOmit(context, owner, mount, volume) }
       },

@@ -11,7 +11,7 @@ import type { ServiceView } from '#model/service.ts'
 import { isScaledToZero, modeView } from '#model/service-mode.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
 import { namedMountsOf, holdsVolume } from '#model/volumes/users.ts'
-import { volumesNamed } from '#model/volumes/volume.ts'
+import { findOwnVolume, volumesNamed } from '#model/volumes/volume.ts'
 import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import { losesDefault } from '#model/anonymous-volumes.ts'
@@ -93,7 +93,7 @@ interface KnownHome {
 function homeOf(view: ClusterView, service: ServiceView, name: string): KnownHome | undefined {
   if (clusterOf(view.catalog)?.keepsVolumes === false) return undefined
   const named = volumesNamed(view.catalog, name)
-  const own = named.find(({ body }) => body.Services.includes(service.name))
+  const own = findOwnVolume(named, service.name)
   const home = (own ?? (named.length === 1 ? named[0] : undefined))?.home
   const node = home ? nodeById(view.catalog, home) : undefined
   return node && { node, isOwn: own !== undefined }

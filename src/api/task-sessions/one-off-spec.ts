@@ -2,6 +2,7 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
+import type { Mount } from '#model/container-spec.ts'
 import { quotedBraces } from '#model/container-template.ts'
 import type { OneOff, ServiceSpec, TaskSpec } from '#model/docker.ts'
 import { isJob, visibleSlot } from '#model/jobs/job.ts'
@@ -16,7 +17,7 @@ import {
   writesData,
   type ClassifiedMount,
 } from '#model/volumes/mounts.ts'
-import { volumesNamed } from '#model/volumes/volume.ts'
+import { findOwnVolume, volumesNamed } from '#model/volumes/volume.ts'
 
 /** A one-off that is not stored yet. */
 export interface OneOffPlan {
@@ -42,42 +43,23 @@ export function planOneOff(
   const spec = effectiveSpecOf(service.body)
   const model = modelTaskOf(catalog, service)
   const slot = (model && visibleSlot(model.body)) ?? (isJob(spec.Mode) ? 0 : 1)
-  const mounts = classifyMounts(spec, slot, service.id)
-  const lasting = withKeptFolders(catalog, service, mounts).filter(
-    (it) => it.class !== 'disposable',
-  )
-
-  // Only a person may give data a second writer.
-  const written = targetsOf(lasting.filter(writesData))
-  const isOnlyWriter = written.length > 0 && isIdle(catalog, service)
-  const readOnlyPaths = isOnlyWriter || request.Writable ? [] : written
-  const Mounts = (spec.TaskTemplate.ContainerSpec.Mounts ?? []).map((mount, index) => ({
-    ...mount,
-    ...(mount.Source && { Source: mounts[index]?.source ?? mount.Source }),
-    ...(readOnlyPaths.includes(mount.Target) && { ReadOnly: true }),
-  }))
-
-  // Data without a home is on the node of the service's task. As a cache, it gets no home from the one-off.
-  const local = lasting.filter((it) => it.class !== 'shared' && isDataPath(it.source))
-  const homeless = local.filter((mount) => !hasHome(catalog, service, mount))
-  const isPinned = local.length > 0 && homeless.length === local.length
-  const cached = targetsOf([...homeless, ...mounts.filter((it) => it.class === 'disposable')])
+  const data = planData(catalog, service, slot, request)
   const inherited = Object.entries(service.labels).filter(([label]) => inheritedLabel.test(label))
 
   const { Networks, Resources, Placement, Runtime } = spec.TaskTemplate
   const { GenericResources } = Resources?.Reservations ?? {}
-  const pin = isPinned && model ? [`node.id==${model.node}`] : []
+  const pin = data.isPinned && model ? [`node.id==${model.node}`] : []
   return {
     spec: {
       Name: `${service.name.slice(0, 50)}-run-${id.slice(0, 8)}`,
       Labels: {
         ...Object.fromEntries(inherited),
-        ...(cached.length > 0 && { 'mesh.volume.cache': cached.join(',') }),
+        ...(data.cachePaths.length > 0 && { 'mesh.volume.cache': data.cachePaths.join(',') }),
       },
       Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1 } },
       EndpointSpec: { Mode: 'dnsrr' },
       TaskTemplate: {
-        ContainerSpec: { ...containerOf(spec, request), Mounts },
+        ContainerSpec: { ...containerOf(spec, request), Mounts: data.mounts },
         ...(Runtime && { Runtime }),
         ...(Networks && { Networks: Networks.map(({ Aliases: _names, ...network }) => network) }),
         Resources: {
@@ -95,10 +77,57 @@ export function planOneOff(
       ServiceName: service.name,
       Slot: slot,
       ...(model?.node && { NodeID: model.node }),
-      ...(isOnlyWriter && { IsOnlyWriter: true }),
+      ...(data.isOnlyWriter && { IsOnlyWriter: true }),
     },
+    lastingPaths: data.lastingPaths,
+    readOnlyPaths: data.readOnlyPaths,
+  }
+}
+
+/** How a one-off reaches the data of its service. */
+interface OneOffData extends Pick<OneOffPlan, 'lastingPaths' | 'readOnlyPaths'> {
+  readonly mounts: Mount[]
+  /** The targets of the mounts to which the one-off must give no home. */
+  readonly cachePaths: readonly string[]
+  /** Whether the service has data, and nothing else writes to it. */
+  readonly isOnlyWriter: boolean
+  /** Whether it must run on the node of the service's task, because no home leads it to the data. */
+  readonly isPinned: boolean
+}
+
+/** Decides which mounts of `slot` a one-off may write to, and how it finds their node. */
+function planData(
+  catalog: CatalogReader,
+  service: ServiceView,
+  slot: number,
+  { Writable }: OneOffRequest,
+): OneOffData {
+  const spec = effectiveSpecOf(service.body)
+  const classified = classifyMounts(spec, slot, service.id)
+  const disposable = classified.filter((it) => it.class === 'disposable')
+  const lasting = withKeptFolders(catalog, service, classified).filter(
+    (it) => it.class !== 'disposable',
+  )
+
+  // Only a person may give data a second writer.
+  const written = targetsOf(lasting.filter(writesData))
+  const isOnlyWriter = written.length > 0 && isIdle(catalog, service)
+  const readOnlyPaths = isOnlyWriter || Writable ? [] : written
+  const mounts = (spec.TaskTemplate.ContainerSpec.Mounts ?? []).map((mount, index) => ({
+    ...mount,
+    ...(mount.Source && { Source: classified[index]?.source ?? mount.Source }),
+    ...(readOnlyPaths.includes(mount.Target) && { ReadOnly: true }),
+  }))
+
+  const local = lasting.filter((it) => it.class !== 'shared' && isDataPath(it.source))
+  const homeless = local.filter((mount) => !hasHome(catalog, service, mount))
+  return {
+    mounts,
     lastingPaths: targetsOf(lasting),
     readOnlyPaths,
+    cachePaths: targetsOf([...homeless, ...disposable]),
+    isOnlyWriter,
+    isPinned: local.length > 0 && homeless.length === local.length,
   }
 }
 
@@ -113,13 +142,14 @@ function modelTaskOf(catalog: CatalogReader, { id }: ServiceView): TaskView | un
 }
 
 /** Whether nothing of a service writes, or is about to. A service that sleeps or crashes may start at any time. */
-const isIdle = (catalog: CatalogReader, { id, mode, body }: ServiceView): boolean =>
-  (isScaledToZero(mode) || isJob(body.Spec.Mode)) &&
-  [id, ...oneOffsOf(catalog, id).flatMap((it) => (writesAnyData(it) ? it.id : []))].every((each) =>
-    tasksOfService(catalog, each).every(({ hasEnded }) => hasEnded),
-  )
+function isIdle(catalog: CatalogReader, service: ServiceView): boolean {
+  if (!isScaledToZero(service.mode) && !isJob(service.body.Spec.Mode)) return false
+  const writers = [service, ...oneOffsOf(catalog, service.id).filter(hasWritableMount)]
+  return writers.every(({ id }) => tasksOfService(catalog, id).every(({ hasEnded }) => hasEnded))
+}
 
-const writesAnyData = ({ body }: ServiceView): boolean =>
+/** Whether a one-off can write to any mount. `writesData` would miss data without a home, which its label calls a cache. */
+const hasWritableMount = ({ body }: ServiceView): boolean =>
   body.Spec.TaskTemplate.ContainerSpec.Mounts?.some(({ ReadOnly }) => !ReadOnly) === true
 
 function hasHome(
@@ -128,7 +158,7 @@ function hasHome(
   mount: ClassifiedMount,
 ): boolean {
   if (clusterOf(catalog)?.keepsVolumes === false) return false
-  const isListed = volumesNamed(catalog, mount.source).some((it) => it.body.Services.includes(name))
+  const isListed = findOwnVolume(volumesNamed(catalog, mount.source), name) !== undefined
   const getsHome = mount.class === 'kept' && !(mount.isBind && isScaledToZero(mode))
   return getsHome || (isListed && ['kept', 'replicated'].includes(mount.class))
 }

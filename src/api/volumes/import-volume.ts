@@ -4,7 +4,12 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { deleteChange } from '#model/catalog-object.ts'
 import { nodeById } from '#model/node.ts'
-import { createVolume, updateVolume, type VolumeView } from '#model/volumes/volume.ts'
+import {
+  findOwnVolume,
+  createVolume,
+  updateVolume,
+  type VolumeView,
+} from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
@@ -32,7 +37,7 @@ export const importVolume: ApiHandler<'POST /mesh/volumes/{}/import'> = async (
     const { name, homes } = selectVolumes(view, request.reference)
     const hostOf = ({ home, body }: VolumeView): string | undefined =>
       home === null ? body.FormerHost : nodeById(view.catalog, home)?.hostname.toLowerCase()
-    const own = homes.find(({ body }) => body.Services.includes(Service))
+    const own = findOwnVolume(homes, Service)
     const same = homes.find((volume) => hostOf(volume) === FormerHost)
     if (own !== undefined && own === same) return
     if (own !== undefined && own.home !== null) {

@@ -9,7 +9,7 @@ import { holdsSlot, type TaskView } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
-import type { Volume, VolumeView } from '#model/volumes/volume.ts'
+import { findOwnVolume, type Volume, type VolumeView } from '#model/volumes/volume.ts'
 import { usersOf, type HomeReader } from './home-store.ts'
 import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
@@ -111,13 +111,12 @@ function localMountsOf(store: HomeStore, service: ServiceView): ClassifiedMount[
     .filter((mount) => !mount.isBind || hasFolderHome(store, service, mount))
 }
 
-/** The volume that lists the service, also from before a `stack rm`. */
+/** The service's own volume for a mount, with this pass's edits. A one-off has that of its service. */
 export const ownVolumeOf = (
   { volumes }: HomeReader,
   service: ServiceView,
   { source }: ClassifiedMount,
-): VolumeView | undefined =>
-  volumes.named(source).find(({ body }) => body.Services.includes(dataOwnerNameOf(service)))
+): VolumeView | undefined => findOwnVolume(volumes.named(source), dataOwnerNameOf(service))
 
 /**
  * The volume that a mount uses: the service's own, or else one that it can share. Undefined if the

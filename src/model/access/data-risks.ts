@@ -6,7 +6,7 @@ import type { ClusterView, VolumeRecord } from '../observed.ts'
 import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
 import { effectiveSpecOf, mountAt } from '../anonymous-volumes.ts'
 import { classifyMounts, writesData } from '../volumes/mounts.ts'
-import { isOnSharedStorage, volumesNamed } from '../volumes/volume.ts'
+import { findOwnVolume, isOnSharedStorage, volumesNamed } from '../volumes/volume.ts'
 import { findUnsatisfied } from '../cluster/constraint.ts'
 import { cleanPath } from '../formats/posix-path.ts'
 import { withKeptFolders } from '../volumes/kept-folders.ts'
@@ -47,9 +47,7 @@ function replicaRisks(view: ClusterView, current: ServiceView, spec: ServiceSpec
   return mounts.flatMap((mount) => {
     const { source, target, isPerSlot } = mount
     if (mount.class !== 'kept' || isPerSlot || !writesData(mount)) return []
-    const own = volumesNamed(view.catalog, source).find(({ body }) =>
-      body.Services.includes(spec.Name),
-    )
+    const own = findOwnVolume(volumesNamed(view.catalog, source), spec.Name)
     if (!own?.home || isOnSharedStorage(own.body)) return []
     // Replicas on one node share its volumes and folders, but no anonymous volume.
     const isNamed = Boolean(mountAt(spec.TaskTemplate, cleanPath(target))?.Source)
@@ -84,7 +82,7 @@ function optionRisks(
 
     const name = classified[index]?.source ?? ''
     const homes = volumesNamed(catalog, name).filter(({ home }) => home !== null)
-    const own = homes.find(({ body }) => body.Services.includes(spec.Name))
+    const own = findOwnVolume(homes, spec.Name)
     // Another service may have a volume of this name elsewhere, with options of its own.
     const nodes = own?.home ? [own.home] : [...observed.volumes.keys()]
     const keys = nodes.flatMap((id) => {

@@ -24,7 +24,10 @@ const isKeepable = ({ class: kind, source }: ClassifiedMount): boolean =>
   !source.includes('{{') &&
   new TextEncoder().encode(source).length <= maxVolumeNameLength
 
-/** It reads the mode of the spec, because the view of any stopped service has no replicas. */
+/**
+ * Whether a service runs at most one task at a time. It asks the spec, because the view of a stopped
+ * service has no replicas, however many it starts with.
+ */
 function hasOneReplica({ body, mesh }: ServiceView): boolean {
   const mode = modeView(body.Spec.Mode)
   if (mode.kind === 'replicated') return mode.replicas <= 1 && mesh.traffic.scale === null

@@ -138,6 +138,12 @@ const volumesByName: CatalogIndex = {
 export const volumesNamed = (catalog: CatalogReader, name: string): VolumeView[] =>
   catalog.lookup(volumesByName, name).map(volumeView)
 
+/** Finds a service's own among the volumes of one name: the one that lists it, also from before a `stack rm`. */
+export const findOwnVolume = (
+  named: readonly VolumeView[],
+  serviceName: string,
+): VolumeView | undefined => named.find(({ body }) => body.Services.includes(serviceName))
+
 /** The kept volumes of a task. An unassigned task has none yet. */
 export const volumesOfTask = (catalog: CatalogReader, task: TaskView): VolumeView[] =>
   (task.body.KeptVolumes ?? []).flatMap((id) => volumeById(catalog, id) ?? [])

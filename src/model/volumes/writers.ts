@@ -13,7 +13,7 @@ import { suitsAll } from './claims.ts'
 import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, writesData, type ClassifiedMount } from './mounts.ts'
 import { holdsVolume, namedMountsOf, usesByName, volumeMountsOf, type VolumeUse } from './users.ts'
-import { volumesNamed } from './volume.ts'
+import { findOwnVolume, volumesNamed } from './volume.ts'
 
 /**
  * The label in which `meshctl stack deploy` lists the services of the same stack files that may
@@ -94,9 +94,7 @@ function haveSameData(
 ): boolean {
   const named = volumesNamed(catalog, mount.source)
   if (mount.class === 'shared' || named.some(({ body }) => body.IsShared)) return true
-  const [own, others] = [service, other].map(({ name }) =>
-    named.find(({ body }) => body.Services.includes(name)),
-  )
+  const [own, others] = [service, other].map(({ name }) => findOwnVolume(named, name))
   if (own !== undefined && others !== undefined) return own.id === others.id
   return nodesOf(catalog).some((node) => suitsAll(node, [service, other]))
 }

@@ -19,7 +19,7 @@ import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { keepsFolders, withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
-import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
+import { findOwnVolume, isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
@@ -67,9 +67,7 @@ export function excludedMountsOf(catalog: CatalogReader): SkippedMount[] {
       : `${backupLabel}.exclude`
     const excluded = dataMountsOf(catalog, service).flatMap((mount) => {
       const { source, target, isExcluded } = mount
-      const volume = volumesNamed(catalog, source).find(({ body }) =>
-        body.Services.includes(service.name),
-      )?.body
+      const volume = findOwnVolume(volumesNamed(catalog, source), service.name)?.body
       const parts = (volume?.ExcludedParts ?? []).map((part) => `${source}/${part}`)
       const isWhole = isExcluded && !(volume && isInExcludedPart({ service, mount }, volume))
       return isWhole ? [source || target, ...parts] : parts
