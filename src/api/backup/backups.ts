@@ -1,6 +1,6 @@
 // Handlers for `/mesh/backups`.
 import { excludedMountsOf, skippedMountsOf } from '#manager/backup/planning/gaps.ts'
-import { obstacleOf, withBackupRequest, withRequest } from '#manager/backup/planning/plan.ts'
+import { obstacleOf, withBackupRequest, withRequest } from '#manager/backup/planning/runs.ts'
 import { backupReportsOf, reportOf } from '#manager/backup/planning/status.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {

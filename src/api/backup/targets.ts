@@ -1,7 +1,7 @@
 // Handlers for `/mesh/backup-targets`.
 import * as z from 'zod'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
-import { withRequest } from '#manager/backup/planning/plan.ts'
+import { withRequest } from '#manager/backup/planning/runs.ts'
 import { reportOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { causeOf, isFault, MeshError, quote } from '#mesh/base/mesh-error.ts'

@@ -1,4 +1,4 @@
-import { withRequest } from '#manager/backup/planning/plan.ts'
+import { withRequest } from '#manager/backup/planning/runs.ts'
 import { unreachable } from '#mesh/base/assert.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change, StoredObject } from '#mesh/catalog/types.ts'

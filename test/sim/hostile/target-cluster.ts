@@ -1,5 +1,5 @@
 // The catalog that the hostile worker attacks, and the rules for its volumes.
-import { withRequest } from '#manager/backup/planning/plan.ts'
+import { withRequest } from '#manager/backup/planning/runs.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'

@@ -1,6 +1,7 @@
 // The catalog of a cluster with backups, in which a test plays the leader's loop and the nodes.
 import assert from 'node:assert/strict'
-import { planBackups, withRequest } from '#manager/backup/planning/plan.ts'
+import { planBackups } from '#manager/backup/planning/plan.ts'
+import { withRequest } from '#manager/backup/planning/runs.ts'
 import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'

@@ -24,7 +24,7 @@ import { servicesOf, type ServiceView } from '#model/service.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { skippedMountsOf } from './gaps.ts'
-import { obstacleOf } from './plan.ts'
+import { obstacleOf } from './runs.ts'
 
 /**
  * Lower bound of how late a backup may be. A backup is overdue once it is late by its own interval,

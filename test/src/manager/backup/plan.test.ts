@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import { withBackupRequest } from '#manager/backup/planning/plan.ts'
+import { withBackupRequest } from '#manager/backup/planning/runs.ts'
 import { imagesOfBackup } from '#model/backup/image-sets.ts'
 import { updateRepository } from '#model/backup/repository.ts'
 import { serviceByName } from '#model/service.ts'
