@@ -1,13 +1,13 @@
 // Reads the command from a line before anything is declared, so that only its code has to load.
 
-/** The spellings of the connection flags of `global-flags.ts`. Each takes a value. */
-const connectionFlags: ReadonlySet<string> = new Set([
-  '-H',
-  '--host',
-  '-c',
-  '--context',
-  '--tls-dir',
-])
+/** The spellings of the flags that choose the daemon. Each takes a value. */
+export const connectionSpellings = {
+  host: ['-H', '--host'],
+  context: ['-c', '--context'],
+  tlsDir: ['--tls-dir'],
+} as const
+
+const connectionFlags: ReadonlySet<string> = new Set(Object.values(connectionSpellings).flat())
 
 /** Returns a command line without the connection flags at its start. */
 export function commandWords(args: readonly string[]): readonly string[] {

@@ -1,5 +1,6 @@
 // The flags and aliases that all commands share.
 import { Option, type Command } from 'commander'
+import { connectionSpellings } from './command-words.ts'
 import type { ConnectionFlags } from './session/connection.ts'
 
 const dockerAliases: Readonly<Record<string, string>> = { ls: 'list', rm: 'remove' }
@@ -12,16 +13,22 @@ export function addDockerAliases(command: Command): void {
 }
 
 const connectionOptions = [
-  new Option(
-    '-H, --host <host>',
-    'Daemon to connect to: unix://, tcp:// or ssh:// (env MESH_HOST)',
-  ),
-  new Option('-c, --context <name>', 'Context to use (env MESH_CONTEXT, default: the current one)'),
-  new Option(
-    '--tls-dir <folder>',
-    'Folder with ca.pem, cert.pem and key.pem, for tcp:// (env MESH_TLS_DIR)',
-  ),
-]
+  {
+    key: 'host',
+    value: '<host>',
+    help: 'Daemon to connect to: unix://, tcp:// or ssh:// (env MESH_HOST)',
+  },
+  {
+    key: 'context',
+    value: '<name>',
+    help: 'Context to use (env MESH_CONTEXT, default: the current one)',
+  },
+  {
+    key: 'tlsDir',
+    value: '<folder>',
+    help: 'Folder with ca.pem, cert.pem and key.pem, for tcp:// (env MESH_TLS_DIR)',
+  },
+] as const
 
 const spellingsOf = ({ short, long }: Option): string[] => [short ?? [], long ?? []].flat()
 
@@ -31,12 +38,12 @@ const spellingsOf = ({ short, long }: Option): string[] => [short ?? [], long ??
  */
 export function addConnectionFlags(command: Command, flags: ConnectionFlags): void {
   const taken = command.options.flatMap(spellingsOf)
-  for (const full of connectionOptions) {
-    const spellings = spellingsOf(full).filter((spelling) => !taken.includes(spelling))
+  for (const { key, value, help } of connectionOptions) {
+    const spellings = connectionSpellings[key].filter((spelling) => !taken.includes(spelling))
     if (spellings.length === 0) continue
-    const key = full.attributeName() as keyof ConnectionFlags
-    const syntax = `${spellings.join(', ')} ${full.flags.split(' ').at(-1)}`
-    const option = new Option(syntax, full.description).hideHelp(command.parent !== null)
+    const option = new Option(`${spellings.join(', ')} ${value}`, help).hideHelp(
+      command.parent !== null,
+    )
     command.addOption(option.argParser((text) => (flags[key] = text)))
   }
   for (const child of command.commands) addConnectionFlags(child, flags)
