@@ -92,10 +92,10 @@ function variablesOf(
 }
 
 /**
- * Most file reads for one project. It bounds `include` and `extends`, which could otherwise read a
+ * Most uses of files in one project. It bounds `include` and `extends`, which could otherwise load a
  * file an exponential number of times.
  */
-const maxFileReads = 2000
+const maxFileUses = 2000
 
 const wholeFile = (file: string): SourcePosition => ({ file, line: 0, key: '' })
 
@@ -104,7 +104,7 @@ class ProjectLoader {
   readonly #diagnostics: Diagnostics
   readonly #extensions = new Map<string, Json>()
   readonly #parsedFiles = new Map<string, YamlDocuments>()
-  #fileReads = 0
+  #fileUses = 0
 
   constructor(options: LoadOptions, diagnostics: Diagnostics) {
     this.#options = options
@@ -180,10 +180,15 @@ class ProjectLoader {
   #withEnvFiles(
     files: readonly string[] | undefined,
     scope: FileScope,
-    at: SourcePosition | null,
+    from: SourcePosition | null,
   ): VariableLookup {
     const paths = files ?? defaultEnvFiles(scope, this.#options.readFile)
-    const variables = variablesOf(paths, (path) => this.#read(path, at), scope)
+    const read = (path: string): string => {
+      const at = from ?? wholeFile(path)
+      this.#countUse(at)
+      return readTextFile(this.#options.readFile, path, at)
+    }
+    const variables = variablesOf(paths, read, scope)
     return (name) => scope.lookup(name) ?? variables.get(name)
   }
 
@@ -286,20 +291,21 @@ class ProjectLoader {
     from: SourcePosition | null,
     replace?: Parameters<YamlDocuments>[0],
   ): YamlValue[] {
-    const text = this.#read(file, from)
+    const at = from ?? wholeFile(file)
+    this.#countUse(at)
+    const parse = () => parseYamlSyntax(file, readTextFile(this.#options.readFile, file, at))
     try {
-      return this.#parsedFiles.getOrInsertComputed(file, () => parseYamlSyntax(file, text))(replace)
+      return this.#parsedFiles.getOrInsertComputed(file, parse)(replace)
     } catch (error) {
       if (error instanceof InvalidYamlError) reject(error.at, error.message)
       throw error
     }
   }
 
-  #read(file: string, at: SourcePosition | null): string {
-    if (++this.#fileReads > maxFileReads) {
-      reject(at ?? wholeFile(file), `more than ${maxFileReads} files are included or extended`)
+  #countUse(at: SourcePosition): void {
+    if (++this.#fileUses > maxFileUses) {
+      reject(at, `more than ${maxFileUses} files are included or extended`)
     }
-    return readTextFile(this.#options.readFile, file, at ?? wholeFile(file))
   }
 }
 
