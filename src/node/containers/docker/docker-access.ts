@@ -8,10 +8,11 @@ import type { ContainerInspectInfo, Exec } from 'dockerode'
 import { InvariantError } from '#mesh/base/assert.ts'
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
+import { SerialQueue } from '#mesh/base/fifo.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
-import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
+import type { ExecSpec } from '#wire/task-session/protocol.ts'
 import type { DockerCalls } from './calls.ts'
 import { addressOf } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
@@ -69,12 +70,10 @@ export class DockerAccess implements CreatedAccess {
     if (signal.aborted) hangUp()
     else signal.addEventListener('abort', hangUp)
 
-    // The engine may apply concurrent calls in any order. A call fails if the command has ended.
-    let resizing = Promise.resolve()
-    const resize = ({ Height: h, Width: w }: TerminalSize): Promise<void> =>
-      (resizing = resizing.then(async () => {
-        await calls.run((abortSignal) => exec.resize({ h, w, abortSignal })).catch(() => {})
-      }))
+    // A call fails if the command has ended.
+    const resize = inOrder(async ({ Height: h, Width: w }) => {
+      await calls.run((abortSignal) => exec.resize({ h, w, abortSignal })).catch(() => {})
+    })
     if (Terminal !== null) void resize(Terminal)
 
     let firstOutput: string | undefined
@@ -114,22 +113,16 @@ export class DockerAccess implements CreatedAccess {
     )
 
     // A terminal can be resized only once the container runs.
-    let resizing = Promise.resolve()
-    const resize = ({ Height: h, Width: w }: TerminalSize): Promise<void> =>
-      (resizing = resizing.then(async () => {
-        for (let poll = 0; poll < maxExitPolls && !socket.destroyed; poll++) {
-          const call = calls.run((abortSignal) => container.resize({ h, w, abortSignal }))
-          if (
-            await call.then(
-              () => true,
-              () => false,
-            )
-          ) {
-            return
-          }
+    const resize = inOrder(async ({ Height: h, Width: w }) => {
+      for (let poll = 0; poll < maxExitPolls && !socket.destroyed; poll++) {
+        try {
+          await calls.run((abortSignal) => container.resize({ h, w, abortSignal }))
+          return
+        } catch {
           await sleep(clock, backoffMs(poll, 10, 1000))
         }
-      }))
+      }
+    })
     if (Terminal !== null) void resize(Terminal)
 
     let state: ContainerInspectInfo['State'] | undefined
@@ -238,6 +231,12 @@ export class DockerAccess implements CreatedAccess {
       await sleep(clock, backoffMs(poll, 10, 1000))
     }
   }
+}
+
+/** Makes each resize wait for the one before it, because the engine may apply concurrent calls in any order. */
+function inOrder(resize: TaskCommand['resize']): TaskCommand['resize'] {
+  const queue = new SerialQueue()
+  return (size) => queue.run(() => resize(size))
 }
 
 async function* framesOf(socket: Socket, isTerminal: boolean): AsyncGenerator<LogFrame> {
