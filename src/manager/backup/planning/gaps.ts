@@ -158,7 +158,7 @@ function explainGap(
   }
 
   if (clusterOf(catalog)?.keepsVolumes === false) {
-    return gap('it has no home', 'run `meshctl swarm update --volume-placement home`')
+    return gap('it has no home', 'run `meshctl cluster update --volume-placement home`')
   }
   // A volume has no data before its first task, but a folder may.
   if (!mount.isBind) return null
