@@ -1,11 +1,10 @@
 // Certificates from Pebble on real daemons: three managers and a worker. The tests run in order.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { readdirSync, readFileSync } from 'node:fs'
 import { createServer as createHttpServer } from 'node:http'
 import { Agent, get } from 'node:https'
 import { connect, createServer, type Socket } from 'node:net'
-import { join } from 'node:path'
+import { basename } from 'node:path'
 import { pipeline } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
@@ -17,6 +16,7 @@ import {
   type ChallengeServer,
   type Pebble,
 } from '#test/support/acme/programs.ts'
+import { readLiveFiles } from '#test/support/live-files.ts'
 import {
   DaemonCluster,
   reserveAddressBlock,
@@ -204,11 +204,8 @@ test('without a quorum, a manager and a worker serve the certificates after a re
 })
 
 test("only a node's own key is in a clear file, and none is in a log", () => {
-  const entries = readdirSync(cluster.dir, { recursive: true, withFileTypes: true })
-  const withKeys = entries
-    .filter((entry) => entry.isFile())
-    .filter(({ parentPath, name }) => readFileSync(join(parentPath, name)).includes('PRIVATE KEY'))
-  assert.deepEqual([...new Set(withKeys.map(({ name }) => name))], ['identity.json'])
+  const withKeys = readLiveFiles(cluster.dir).filter(({ bytes }) => bytes.includes('PRIVATE KEY'))
+  assert.deepEqual([...new Set(withKeys.map(({ path }) => basename(path)))], ['identity.json'])
 })
 
 /** Only a leader logs an order. The log is read, because the CA does not wait for an election. */

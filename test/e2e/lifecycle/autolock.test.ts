@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync, statSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { DaemonCluster, waitUntilUp, runProgram, type Daemon } from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { get } from '#test/support/http.ts'
+import { readLiveFiles } from '#test/support/live-files.ts'
 import { ok, runningTasks } from '#test/support/meshctl.ts'
 
 const meshctlPath = join(import.meta.dirname, '../../../bin/meshctl')
@@ -33,14 +34,8 @@ const unlock = (daemon: Daemon, key: string) =>
 
 const dataDirOf = (daemon: Daemon): string => join(daemon.options.dir, 'data')
 
-function filesUnder(directory: string): string[] {
-  const entries = readdirSync(directory, { withFileTypes: true, recursive: true })
-  return entries.flatMap((entry) => (entry.isFile() ? [join(entry.parentPath, entry.name)] : []))
-}
-
 function assertNoKeysInClear(daemon: Daemon): void {
-  for (const path of filesUnder(dataDirOf(daemon))) {
-    const bytes = readFileSync(path)
+  for (const { path, bytes } of readLiveFiles(dataDirOf(daemon))) {
     for (const needle of ['PRIVATE KEY', 'libp2pPrivateKey', 'gossipKeys', 'SWMKEY', 'CaKeyPem']) {
       assert.equal(bytes.includes(needle), false, `${needle} in ${path}`)
     }
@@ -67,10 +62,10 @@ const tlsTapPrefix = (file: string): string[] => [
 
 /** Asserts that no key is exposed by file modes, core dumps or command lines, locked or not. */
 function assertKeysArePrivate(daemon: Daemon): void {
-  for (const path of filesUnder(dataDirOf(daemon))) {
-    const isSecret = /PRIVATE KEY|gossipKeys/.test(readFileSync(path, 'latin1'))
+  for (const { path, bytes, permissions } of readLiveFiles(dataDirOf(daemon))) {
+    const isSecret = /PRIVATE KEY|gossipKeys/.test(bytes.toString('latin1'))
     if (!isSecret && !path.endsWith('.key') && !path.endsWith('lock.json')) continue
-    assert.equal(statSync(path).mode & 0o777, 0o600, path)
+    assert.equal(permissions, 0o600, path)
   }
   for (const name of ['meshd.pid', 'ingress.pid']) {
     const pid = readFileSync(join(dataDirOf(daemon), name), 'utf8').trim()
