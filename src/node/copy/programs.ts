@@ -23,6 +23,7 @@ interface CopyProgramOptions extends Pick<ProgramOptions, 'onChannel'> {
 const packageOf = {
   rsync: 'rsync',
   find: 'findutils',
+  cp: 'coreutils',
   du: 'coreutils',
   sync: 'coreutils',
 } as const
@@ -72,6 +73,15 @@ export async function queryTree(
   // It exits with 1 if a file disappears meanwhile.
   await runCopyProgram(program, args, { signal, job: listing(path), onOutput, allowedCodes: [1] })
   return output
+}
+
+/**
+ * Fills the empty folder `to` while tasks write to `from`, in about half the time of rsync. The kernel copies
+ * the bytes, or shares them where the file system can. A later pass of rsync must add what has failed.
+ */
+export function seedFolder(from: string, to: string, signal: AbortSignal): Promise<void> {
+  const job = { access: 'copy', read: [from], write: [to] } as const
+  return runCopyProgram('cp', ['--archive', `${from}/.`, to], { signal, job, allowedCodes: [1] })
 }
 
 /** Calls syncfs(2) for the file system that holds `path`. */

@@ -6,7 +6,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { planFinalCopy, takeBaseline, type CopyBaseline } from '../copy/changed-files.ts'
 import { sizeExclusions, type TreeParts } from '../copy/exclusions.ts'
-import { copyFault, diskUsage, removeTree, syncFileSystem } from '../copy/programs.ts'
+import { copyFault, diskUsage, removeTree, seedFolder, syncFileSystem } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
 import { unlessMissing } from '../transfer/transfer-files.ts'
 import { copyPathsOf, readCopyState, type CopyState } from '../volumes/restore-point-state.ts'
@@ -144,10 +144,10 @@ export class FolderCopy {
   }
 
   protected copyAll(signal: AbortSignal): Promise<void> {
-    return runPass('pre-copy', { folder: this.live }, this.data, {
-      signal,
-      excluded: this.#excluded,
-    })
+    const excluded = this.#excluded
+    return excluded.length === 0
+      ? seedFolder(this.live, this.data, signal)
+      : runPass('pre-copy', { folder: this.live }, this.data, { signal, excluded })
   }
 
   /** Copies the live data. The files that have not changed are shared with the copy, which no task writes to. */
