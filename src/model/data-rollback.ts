@@ -40,11 +40,16 @@ interface ReturnContext {
   readonly nowMs: number
 }
 
-/** Builds the service with the spec of `specAtRestorePoint`. Returns null if it keeps its own. */
+/**
+ * Builds the service with the spec of `specAtRestorePoint`. Returns null if it keeps its own.
+ *
+ * @param Cause - Why an update has failed. Absent if an operator has asked for the rollback.
+ */
 export function returnToRestorePoint(
   point: RestorePoint,
   service: ServiceView,
   { catalog, random, nowMs }: ReturnContext,
+  Cause: UpdateCause | undefined = point.Rollback?.Cause,
 ): RollbackResult | null {
   const spec = specAtRestorePoint(point, service)
   if (spec === null) return null
@@ -55,7 +60,6 @@ export function returnToRestorePoint(
     return { kind: 'rolled-back', body, claims: serviceClaims(body) }
   }
 
-  const Cause = point.Rollback?.Cause
   const status = {
     State: 'rollback_started',
     StartedAt: formatRfc3339(nowMs),

@@ -179,6 +179,7 @@ function reportOf(
   // A skipped restore point lacks all its volumes.
   const isSkipped = Phase === 'skipped'
   const lost = isSkipped && Obstacle ? point.Volumes.map(({ Name }) => ({ Name, ...Obstacle })) : []
+  const copied = isSkipped ? [] : point.Volumes
   const uncopied = Phase === 'ready' ? findUncopiedData(view.catalog, services, point) : []
   const added = uncopied.map((Name) => ({ Name, Reason: 'the version before did not write to it' }))
   const Omitted = [...point.Omitted, ...lost, ...added].map((it) => {
@@ -190,9 +191,7 @@ function reportOf(
     ID,
     Phase,
     ...(FinishedAtMs !== undefined && { AgeMs: Math.max(0, nowMs - FinishedAtMs) }),
-    Volumes: isSkipped
-      ? []
-      : point.Volumes.map(({ Name, Home }) => ({ Name, Node: nameOfNode(view, Home) })),
+    Volumes: copied.map(({ Name, Home }) => ({ Name, Node: nameOfNode(view, Home) })),
     Omitted,
     Specs: specs,
     ...(Dependencies && { Dependencies }),

@@ -134,7 +134,8 @@ export function beginForService(context: BeginContext, next: ServiceView): Chang
 
   const deploy = deployNumberOf(next.body.Spec)
   const ofStack = restorePointOf(catalog, stackOfService(service) ?? '')
-  const isCovered = deploy > deployNumberOf(service.body.Spec) && deploy === ofStack?.Deploy
+  const isOfDeploy = deploy > deployNumberOf(service.body.Spec) && deploy === ofStack?.Deploy
+  const isCovered = isOfDeploy && ofStack.Phase !== 'aborted'
   const own = restorePointOf(catalog, service.id)
   if (isCovered || (own && isInUse(context, service.id, own))) return []
 

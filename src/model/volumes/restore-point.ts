@@ -41,12 +41,16 @@ const makingPhases = ['copying', 'stopping', 'finishing'] as const
  */
 const rollbackPhases = ['draining', 'holding', 'preparing', 'installing', 'starting'] as const
 
-/** Where a restore point is. It rests in `ready`, in `skipped` if it could not be made, and in `restored`. */
+/**
+ * Where a restore point is. It rests in `ready`, in `restored`, or without a copy: in `skipped` if the deploy
+ * went on, and in `aborted` if the deploy was taken back before its code ran.
+ */
 export type RestorePointPhase =
   | (typeof makingPhases)[number]
   | (typeof rollbackPhases)[number]
   | 'ready'
   | 'skipped'
+  | 'aborted'
   | 'restored'
 
 /** A volume whose home has, or is making, a copy. */
@@ -120,7 +124,7 @@ export interface RestorePoint {
   /** Why `Undo` has ended. */
   readonly UndoObstacle?: string
   readonly Rollback?: DataRollback
-  /** Why it was skipped, why the last rollback was given up, or what keeps this one from ending. */
+  /** Why it was skipped or aborted, why the last rollback was given up, or what keeps this one from ending. */
   readonly Obstacle?: RestorePointObstacle
 }
 

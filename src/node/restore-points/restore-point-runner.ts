@@ -331,7 +331,7 @@ export class RestorePointRunner implements AsyncDisposable {
   async #removeUnusedCopies(points: readonly RestorePoint[]): Promise<void> {
     const { engine, log } = this.#deps
     const used = points
-      .filter(({ Phase }) => Phase !== 'skipped' && Phase !== 'restored')
+      .filter(({ Phase }) => !['skipped', 'aborted', 'restored'].includes(Phase))
       .flatMap((point) => this.#ownVolumesOf(point).map(({ Name }) => Name))
     const root = await engine.volumes.dataRoot()
     const present = this.#copied ?? new Set(await listCopies(root))

@@ -68,7 +68,10 @@ describe('an undo that is interrupted', { skip: enginesUnavailable() }, () => {
       for (; child.exitCode === null; await sleep(40)) {
         const point = await readPoint()
         if (point === null || point.ID === former?.ID) continue
-        assert.notEqual(point.Phase, 'skipped', JSON.stringify(point))
+        assert.ok(
+          phases.some((it) => it === point.Phase),
+          JSON.stringify(point),
+        )
         if (phases.findIndex((it) => it === point.Phase) < phases.indexOf(phase)) continue
         if ((await api.service('released_web')).Version.Index > Version.Index) return point.Phase
       }
@@ -93,6 +96,7 @@ describe('an undo that is interrupted', { skip: enginesUnavailable() }, () => {
     await waitFor('the rollback has ended', isSettled, patienceMs)
 
     const point = await readPoint()
+    if (point?.Phase === 'aborted') return `aborted, because ${point.Obstacle?.Reason}`
     assert.equal(point?.Phase, 'restored', JSON.stringify(point))
     return outcome
   }

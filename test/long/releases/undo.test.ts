@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import type { BackupReport } from '#model/responses/backups.ts'
+import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
@@ -20,24 +21,29 @@ echo Content-Type: text/plain; echo
 echo row >>${rows}; head -n 1 ${rows}
 `
 
-const serviceOf = (script: string, labels = {}) => ({
+const serviceOf = (script: string, node: string, labels = {}) => ({
   image: 'rows:1',
   command: ['sh', '-c', `${script}; exec httpd -f -h /www`],
   stop_signal: 'SIGKILL',
-  deploy: { labels, update_config: { monitor: '2s' } },
+  deploy: {
+    labels,
+    update_config: { monitor: '2s' },
+    placement: { constraints: [`node.hostname==${node}`] },
+  },
 })
 
-function fileOf({ web = 'true', db = 'true' }, others: object = {}): string {
+function fileOf({ web = 'true', db = 'true', webOptions = {} }, others: object = {}): string {
   const services = {
     db: {
-      ...serviceOf(`[ -e ${rows} ] || echo good >${rows}; ${db}`),
+      ...serviceOf(`[ -e ${rows} ] || echo good >${rows}; ${db}`, 'n3'),
       volumes: ['data:/var/lib/mysql'],
     },
     web: {
-      ...serviceOf(web, { 'mesh.route': `${releasedHost}:80` }),
+      ...serviceOf(web, 'n2', { 'mesh.route': `${releasedHost}:80` }),
       environment: { DB: 'db' },
       depends_on: ['db'],
       volumes: ['uploads:/uploads'],
+      ...webOptions,
     },
   }
   return JSON.stringify({
@@ -59,6 +65,12 @@ describe('restore points of a site with a database', { skip: enginesUnavailable(
     Number(await run('exec', 'released_db', 'grep', '-c', 'row', rows))
   const waitForAnswer = (answer: string) =>
     waitFor(`the site answers ${answer}`, async () => (await site.get('/')) === answer)
+  const waitForPhase = (phase: string) =>
+    waitFor(`the restore point is in ${phase}`, async () => {
+      const api = new SwarmApi(fixture.machines[0].daemon.socketPath)
+      const text = await api.call('GET', '/mesh/restore-points/released')
+      return (JSON.parse(text) as RestorePointReport).Phase === phase
+    })
 
   before(async () => {
     fixture = scope.use(await EngineFixture.ofEngines(['current', 'current', 'current'], { place }))
@@ -121,8 +133,52 @@ describe('restore points of a site with a database', { skip: enginesUnavailable(
     await waitForAnswer('good')
   })
 
+  test('a release does not start if a home is too late with the restore point', async () => {
+    const webOptions = { stop_signal: 'SIGWINCH', stop_grace_period: '3s' }
+    assert.equal((await site.release(fileOf({ webOptions }))).code, 0)
+
+    const release = site.release(fileOf({ web: 'echo damaged >/uploads/file' }))
+    await waitForPhase('stopping')
+    const { pid } = fixture.machines[2]?.daemon ?? assert.fail()
+    process.kill(pid, 'SIGSTOP')
+    await waitForPhase('aborted').finally(() => process.kill(pid, 'SIGCONT'))
+
+    const { code, output } = await release
+    assert.equal(code, 7, output)
+    assert.match(output, /has not started, and the data is as it was.*n3 was not ready/s)
+    await waitForAnswer('good')
+    assert.equal(await run('exec', 'released_web', 'ls', '/uploads'), '')
+
+    const repeated = await site.release(fileOf({ web: 'echo new' }))
+    assert.deepEqual([repeated.code, repeated.answers], [0, ['good']], repeated.output)
+    assert.match(repeated.output, /the restore point is made/)
+  })
+
+  test('a container that writes the data during a broken release rules out the undo', async () => {
+    const release = site.release(
+      fileOf({ web: 'until [ -e /uploads/file ]; do sleep 0.2; done; exit 1' }),
+    )
+    await waitForPhase('copying')
+    await waitForPhase('ready')
+    fixture.machines[1]?.engine?.docker(
+      'run',
+      '--rm',
+      '-v',
+      'released_uploads:/u',
+      'rows:1',
+      'touch',
+      '/u/file',
+    )
+
+    const { code, output } = await release
+    assert.equal(code, 1, output)
+    assert.match(output, /not rolled back, because .* another container on n2/)
+    await run('stack', 'rollback', '--data', '--yes', 'released')
+    await waitForAnswer('good')
+  })
+
   test('beside a service that may be a tunnel, a broken release pauses and names it', async () => {
-    const tunnel = serviceOf('true')
+    const tunnel = serviceOf('true', 'n2')
     assert.equal((await site.release(fileOf({ web: 'echo new' }, { tunnel }))).code, 0)
     const { code, output } = await site.release(fileOf({ web: 'exit 1' }, { tunnel }))
     assert.equal(code, 1, output)

@@ -63,7 +63,7 @@ async function returnDiary(operator: SoakOperator): Promise<boolean> {
     if (code !== exitCodes.conflict) return code === 0
 
     const phase = await readPhase(operator)
-    if (phase !== 'none' && phase !== 'skipped') return phase === 'restored'
+    if (phase !== 'none' && phase !== 'skipped' && phase !== 'aborted') return phase === 'restored'
     hasData = false
     return true
   })

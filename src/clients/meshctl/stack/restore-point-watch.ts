@@ -56,9 +56,9 @@ export class RestorePointWatch {
     this.#isQuiet = isQuiet
   }
 
-  /** Whether the stack returns to the restore point, so that no further service may get the new version. */
+  /** Whether the stack returns to its former version, so that no further service may get the new version. */
   get isUndone(): boolean {
-    return this.#point?.SetAside !== undefined
+    return this.#point?.SetAside !== undefined || this.#point?.Phase === 'aborted'
   }
 
   /** Whether the leader starts the new task of `service` only after the update of `dependency`. */
@@ -112,6 +112,10 @@ export class RestorePointWatch {
       )
     }
 
+    if (point?.Phase === 'aborted') {
+      return io.err('The new version has not started, and the data is as it was. Deploy again.\n')
+    }
+
     const offer = offerDataRollback(point, `stack rollback --data ${this.#stack}`)
     const why = point?.UndoObstacle ? `, because ${point.UndoObstacle}` : ''
     if (offer !== null) io.err(`warning: the data was not rolled back${why}; ${offer}\n`)
@@ -131,11 +135,13 @@ export class RestorePointWatch {
       ready: isKept
         ? 'the restore point from before the failed deploy stays'
         : 'the restore point is made',
+      aborted: 'the restore point was not finished in time; returning to the former version',
     }
-    const line = this.isUndone
+    const isRolledBack = point.SetAside !== undefined
+    const line = isRolledBack
       ? 'the new version has failed; returning to the restore point'
       : lines[point.Phase]
-    const isNew = this.#isNew(this.isUndone ? 'undone' : point.Phase)
+    const isNew = this.#isNew(isRolledBack ? 'undone' : point.Phase)
     if (line !== undefined && isNew && !this.#isQuiet) this.#view.printLine(line)
   }
 

@@ -1,5 +1,7 @@
-// Takes a restore point from `copying` to `ready`. A restore point that fails is skipped, and the deploy goes on.
+// Takes a restore point from `copying` to `ready`. Data that cannot be copied is skipped, and the deploy goes on.
+// A home that is only late with the last changes ends the deploy instead.
 import type { NodeId } from '#mesh/base/ids.ts'
+import { findReturnObstacle, returnToRestorePoint } from '#model/data-rollback.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { isSameContainer } from '#model/task-spec.ts'
@@ -193,7 +195,7 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
   const silentHome = homesOf(point).find(isSilent)
   const silent = silentHome ?? point.Undo?.Nodes.find(isSilent)
   if (silent !== undefined && !hasHeld(pass, maxHoldMs) && !pass.hasLasted(maxCopyMs)) return point
-  if (silentHome !== undefined) return skip(pass, { Reason: describeDelay(pass, silentHome) })
+  if (silentHome !== undefined) return abort(pass, describeDelay(pass, silentHome))
 
   const finished =
     silent === undefined ? point : closeUndoWindow(point, describeDelay(pass, silent))
@@ -203,4 +205,23 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
 function skip({ point, changeSet }: OwnerPass, Obstacle: RestorePointObstacle): RestorePoint {
   const closed = closeUndoWindow(point, 'there is no restore point')
   return inPhase({ ...closed, Obstacle }, 'skipped', changeSet.nowMs)
+}
+
+/**
+ * Returns the services to their former specs. No later code has run, so the data stays as it is. A delay says
+ * nothing about the data, and the next deploy can make the restore point.
+ */
+function abort(pass: OwnerPass, Reason: string): RestorePoint {
+  const { changeSet, point, services } = pass
+  const skipped = skip(pass, { Reason })
+  if (findReturnObstacle(point, services, changeSet) !== null) return skipped
+
+  const cause = { Reason: `for lack of a restore point: ${Reason}` }
+  for (const service of services) {
+    const result = returnToRestorePoint(point, service, changeSet, cause)
+    if (result?.kind === 'rolled-back') {
+      changeSet.replaceService(service, result.body, result.claims)
+    }
+  }
+  return { ...skipped, Phase: 'aborted' }
 }

@@ -328,7 +328,7 @@ test('a copy that fails, or is not made in time, does not count and holds no tas
   }
 })
 
-test('a stopped site waits for a silent home for 15 s, and no longer', () => {
+test('a stopped site waits for a silent home for 15 s, and then gets its former version', () => {
   const shop = new Shop()
   shop.release({ web: 'v2' })
   shop.finish('copying')
@@ -337,8 +337,34 @@ test('a stopped site waits for a silent home for 15 s, and no longer', () => {
   assert.deepEqual(shop.started, ['db db'])
 
   shop.wait(1000)
-  assert.deepEqual([shop.point.Phase, shop.started], ['skipped', ['db db', 'web v2']])
-  assert.match(shop.point.Obstacle?.Reason ?? '', /b was not ready within the 15 s/)
+  assert.deepEqual([shop.point.Phase, shop.started], ['aborted', ['db db', 'web db']])
+  assert.match(shop.service('web').updateStatus?.Message ?? '', /b was not ready within the 15 s/)
+
+  shop.wait(60_000)
+  shop.startRelease({ web: 'v2' })
+  assert.deepEqual([shop.point.Phase, shop.started], ['ready', ['db db', 'web v2']])
+})
+
+test('an aborted deploy starts no task of its own, and leaves a start-first service running', () => {
+  const shop = new Shop()
+  shop.deploy('api', { on: 'a', mounts: [], Labels, UpdateConfig: { Order: 'start-first' } })
+  shop.wait(10_000)
+  const [serving] = shop.tasksOf('api')
+  shop.release({ web: 'v2', api: 'v2' })
+  shop.finish('copying')
+  shop.finish('finishing', { b: null })
+
+  shop.nowMs += 15_000
+  shop.pass()
+  assert.equal(shop.point.Phase, 'aborted')
+  assert.deepEqual(
+    shop.started.filter((it) => it.endsWith('v2')),
+    [],
+  )
+
+  shop.wait(10_000)
+  assert.deepEqual(shop.started, ['api db', 'db db', 'web db'])
+  assert.equal(shop.tasksOf('api').find((it) => it.isRunnable)?.id, serving?.id)
 })
 
 test("a restore point outlasts a reboot of the site's own node, on which no task could start", () => {
@@ -364,7 +390,7 @@ test('the 15 s begin in the first copy if the old task ends during it', () => {
   assert.equal(shop.point.Phase, 'finishing')
 
   shop.wait(5000)
-  assert.deepEqual([shop.point.Phase, shop.started], ['skipped', ['db db', 'web v2']])
+  assert.deepEqual([shop.point.Phase, shop.started], ['aborted', ['db db', 'web db']])
 })
 
 for (const [Image, Mounts, phase] of [
