@@ -1,5 +1,5 @@
-// Three booted machines run the previous release with its PostgreSQL example and a site. They are upgraded in turn, and then
-// get a new CA, while visitors write. Each test starts from the state that the previous test left.
+// Three booted machines run the previous release with its PostgreSQL example and three sites. They are upgraded in turn, and
+// then get a new CA and new deploys, while visitors write. Each test starts from the state that the previous test left.
 import assert from 'node:assert/strict'
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -24,12 +24,20 @@ import {
 import type { Ledger } from '#test/support/volumes/ledger.ts'
 import { startBuildEngine } from './example-cluster.ts'
 import { assertReplicates, deployShop } from './replicated-site.ts'
-import { siteHost, startVisitor } from './site.ts'
+import { querySite, siteHost, sqliteSiteFile, startVisitor } from './site.ts'
 
 /** Follows the example's README. The hosts cannot build, so they get the image from a file. */
 const createSecrets = `echo CALLERS=stack/shop >.env
   for role in admin replication app; do echo "password-of-$role" | meshctl secret create db_\${role}_password -; done`
 const deployDatabase = 'meshctl stack deploy --resolve-image always db'
+
+/** By stack: the sites that keep their data in a folder of the host, and in a `VOLUME` of their image. */
+const sqliteSites = {
+  notes: { image: 'postgres-ha', volumes: ['/srv/notes:/data'] },
+  wiki: { image: 'wiki' },
+}
+const hostOf = (stack: string): string => `${stack}.a.test`
+const pushWiki = `docker commit --change 'VOLUME /data' "$(docker create postgres-ha)" wiki; meshctl image push wiki`
 
 const installScript = (version: string): string =>
   `apt install --yes ./meshd_${version}_${architecture}.deb </dev/null`
@@ -52,7 +60,7 @@ const skip = hostsUnavailable() ?? false
 describe('the PostgreSQL example on the previous release', { skip }, () => {
   const scope = new AsyncDisposableStack()
   let lan: DebianLan
-  let ledger: Ledger
+  const ledgers: Ledger[] = []
 
   const first = (): DebianHost => lan.hosts[0] as DebianHost
 
@@ -94,34 +102,58 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
       2000,
     )
 
-  /**
-   * Runs `action` while visitors send requests through every node, each of which the site writes to the
-   * database. No request may fail, no confirmed write may be lost, and no task may restart.
-   */
-  async function underLoad(action: () => Promise<unknown>): Promise<void> {
-    const tasks = await runningTasks()
+  async function deploySqliteSites(environment = {}): Promise<void> {
+    for (const [stack, service] of Object.entries(sqliteSites)) {
+      const file = sqliteSiteFile(hostOf(stack), { ...service, environment })
+      writeFileSync(join(lan.share, `${stack}.yaml`), file)
+      await first().run(`meshctl stack deploy -c ${stack}.yaml ${stack}`)
+    }
+  }
+
+  /** Runs `action` while each site gets requests through every node, and returns those that failed. */
+  async function failuresOf(
+    [host, ...others]: readonly string[],
+    action: () => Promise<unknown>,
+  ): Promise<object[]> {
+    if (host === undefined) return action().then(() => [])
     const load = {
       urls: lan.hosts.map(({ address }) => `https://${address}/visit`),
-      headers: { host: siteHost },
+      headers: { host },
       periodMs: 100,
-      keepAliveClients: lan.hosts.length,
+      keepAliveClients: host === siteHost ? lan.hosts.length : 0,
     }
 
-    const failed = await failuresDuring(load, action)
+    let inner: object[] = []
+    const failed = await failuresDuring(
+      load,
+      async () => (inner = await failuresOf(others, action)),
+    )
+    return [...failed.map((it) => ({ host, ...it })), ...inner]
+  }
+
+  /** Runs `action` while visitors write to all sites. No request may fail, and no confirmed write may be lost. */
+  async function underLoad(action: () => Promise<unknown>): Promise<void> {
+    const failed = await failuresOf([siteHost, ...Object.keys(sqliteSites).map(hostOf)], action)
     if (failed.length > 0) {
       const log = 'journalctl --unit meshd --output short-precise --lines 200'
       console.log((await runOnAll(lan, log)).join('\n'))
     }
     assert.deepEqual(failed, [])
-
     await assertNoWriteIsLost()
+  }
+
+  async function withoutRestart(action: () => Promise<unknown>): Promise<void> {
+    const tasks = await runningTasks()
+    await underLoad(action)
     assert.deepEqual(await runningTasks(), tasks)
   }
 
   async function assertNoWriteIsLost(): Promise<void> {
-    await ledger.waitForWrites()
-    await ledger.assertComplete()
-    console.log(`0 of ${ledger.count} confirmed writes are lost`)
+    for (const ledger of ledgers) {
+      await ledger.waitForWrites()
+      await ledger.assertComplete()
+      console.log(`0 of ${ledger.count} confirmed writes are lost`)
+    }
   }
 
   before(async () => {
@@ -135,7 +167,7 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
   })
   after(() => scope.disposeAsync())
 
-  test('runs on three machines, with a site that writes', async () => {
+  test('runs on three machines, with sites that write', async () => {
     const versions = await runOnAll(lan, 'meshctl version --format {{.Server.Version}}')
     assert.deepEqual(versions, Array(3).fill(previousVersion))
 
@@ -154,19 +186,27 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
 
     let turn = 0
     const nextAddress = (): string => (lan.hosts[turn++ % 3] as DebianHost).address
-    ledger = scope.use(await startVisitor(nextAddress))
+    ledgers.push(scope.use(await startVisitor(nextAddress)))
+
+    await runOnAll(lan, 'mkdir /srv/notes')
+    await first().run(pushWiki)
+    await deploySqliteSites()
+    for (const host of Object.keys(sqliteSites).map(hostOf)) {
+      await querySite(nextAddress, 'create table visits (id integer primary key)', host)
+      ledgers.push(scope.use(await startVisitor(nextAddress, 1, host)))
+    }
     await assertNoWriteIsLost()
   })
 
   for (const number of [1, 2, 3]) {
     test(`fails no request and loses no write in the upgrade of machine ${number}`, () =>
-      underLoad(() => upgrade(lan.hosts[number - 1] as DebianHost)))
+      withoutRestart(() => upgrade(lan.hosts[number - 1] as DebianHost)))
   }
 
   test('fails no request and loses no write in the rotation of the CA', async () => {
     const oldCa = await first().run('meshctl swarm ca')
 
-    await underLoad(async () => {
+    await withoutRestart(async () => {
       await first().run('meshctl swarm ca --rotate --quiet')
       // A node that restarts has to connect with its new certificate.
       for (const host of lan.hosts) {
@@ -176,6 +216,15 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     })
     assert.notEqual(await first().run('meshctl swarm ca'), oldCa)
   })
+
+  test('fails no request and loses no write in a deploy of each unchanged stack', () =>
+    underLoad(async () => {
+      await first().run(`${deployDatabase}\nmeshctl stack deploy -c shop.yaml -c site.yaml shop`)
+      await deploySqliteSites()
+    }))
+
+  test('fails no request and loses no write in an update of the sites with a folder and a VOLUME', () =>
+    underLoad(() => deploySqliteSites({ VERSION: '2' })))
 
   // The primary restarts in this update, so writes pause, as the example's README says.
   test("loses no write in the update to this release's example", async () => {
