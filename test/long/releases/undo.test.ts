@@ -160,15 +160,8 @@ describe('restore points of a site with a database', { skip: enginesUnavailable(
     )
     await waitForPhase('copying')
     await waitForPhase('ready')
-    fixture.machines[1]?.engine?.docker(
-      'run',
-      '--rm',
-      '-v',
-      'released_uploads:/u',
-      'rows:1',
-      'touch',
-      '/u/file',
-    )
+    const engine = fixture.machines[1]?.engine ?? assert.fail()
+    await engine.docker('run', '--rm', '-v', 'released_uploads:/u', 'rows:1', 'touch', '/u/file')
 
     const { code, output } = await release
     assert.equal(code, 1, output)
