@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { foldersDir } from '#test/support/soak/machine.ts'
 import { floatingAddress } from '#test/support/soak/stacks.ts'
 import { releasesDir, siteFiles, siteHost, siteLogin, StoredCluster } from './stored-cluster.ts'
 
@@ -36,6 +37,7 @@ const commands = [
   'user ls --format {{.Name}},{{.Role}},{{.Stacks}},{{.Fingerprint}}',
   'notify ls --format {{.Name}},{{.Address}}',
   'backup target ls --format {{.Name}},{{.Address}},{{.Schedule}}',
+  'exec notes_web cat /folder/file /anonymous/file',
 ]
 
 const stack = {
@@ -83,6 +85,23 @@ const blogStack = (version: string): object => ({
   },
 })
 
+/** A site whose data is in a folder and in an anonymous volume. Each version adds a line to both. */
+const notesStack = (version: string): object => ({
+  services: {
+    web: {
+      image: 'busybox',
+      command: ['sh', '-c', `${noteOnce('/folder')}; ${noteOnce('/anonymous')}; exec httpd -f`],
+      stop_signal: 'SIGKILL',
+      environment: { VERSION: version },
+      volumes: [`${foldersDir}/notes:/folder`, '/anonymous'],
+      deploy: { placement: { constraints: ['node.labels.data==yes'] } },
+    },
+  },
+})
+
+const noteOnce = (dir: string): string =>
+  `grep -qs $$VERSION ${dir}/file || echo $$VERSION >>${dir}/file`
+
 const dynamicFile = {
   http: {
     routers: { old: { rule: 'Host(`old.example.com`)', service: 'old', entryPoints: ['web'] } },
@@ -103,6 +122,7 @@ await cluster.boot()
 await joinNodes()
 await deploySite()
 await updateBlog()
+await updateNotes()
 await fillRaftLog()
 await addOtherObjects()
 await saveFixtures()
@@ -156,6 +176,14 @@ async function updateBlog(): Promise<void> {
   await cluster.meshctl('service restart blog_web')
 }
 
+/** Stores kept data, and a restore point of it. */
+async function updateNotes(): Promise<void> {
+  for (const version of ['1', '2']) {
+    const stackFile = inputFile('notes.yaml', JSON.stringify(notesStack(version)))
+    await cluster.meshctl(`stack deploy --resolve-image never -c ${stackFile} notes`)
+  }
+}
+
 /** Writes until the manager takes a Raft snapshot, so that its data has a snapshot and later entries. */
 async function fillRaftLog(): Promise<void> {
   const filler = inputFile('filler', 'x'.repeat(40_000))
@@ -174,6 +202,7 @@ async function addOtherObjects(): Promise<void> {
 
   const steps = [
     'image push shop/assets:1',
+    'service update --detach --image shop/assets:1 shop_idle',
     `edge apply ${inputFile('dynamic.yml', JSON.stringify(dynamicFile))}`,
     'edge update --acme-profile shortlived',
     `address add ${floatingAddress}`,
@@ -182,6 +211,7 @@ async function addOtherObjects(): Promise<void> {
     'notify add https://example.com/hooks/meshd',
     `backup target add local node:${manager.name} --schedule @yearly`,
     'backup run shop',
+    'backup run notes',
   ]
   for (const step of steps) await cluster.meshctl(step)
 }

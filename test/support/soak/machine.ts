@@ -13,6 +13,9 @@ import { subnet } from './stacks.ts'
 
 export const [libfaketime] = globSync('/usr/lib/*/faketime/libfaketimeMT.so.1')
 
+/** Where each machine sees a folder of its disk, so that a bind mount has the same path in every run. */
+export const foldersDir = '/var/opt'
+
 const run = (...command: string[]): Promise<string> =>
   outputOf(runProgram('env', command), command.join(' '))
 
@@ -24,7 +27,7 @@ export class SoakMachine implements AsyncDisposable {
   readonly lan: Lan
   readonly engine: LanEngine
   readonly daemon: Daemon
-  /** Holds the volumes, the daemon's data and the backups. */
+  /** Holds the volumes, `foldersDir`, the daemon's data and the backups. */
   readonly disk: LoopDisk
   readonly #environment: readonly string[]
   /** The daemon's prefix, which changes with each boot. */
@@ -45,7 +48,7 @@ export class SoakMachine implements AsyncDisposable {
     this.lan = lan
 
     this.disk = new LoopDisk(join(dir, 'disk'), 1024)
-    for (const folder of ['data', 'data-backups', 'volumes']) {
+    for (const folder of ['data', 'data-backups', 'volumes', 'folders']) {
       mkdirSync(join(this.disk.path, folder), { mode: 0o700 })
       symlinkSync(join(this.disk.path, folder), join(dir, folder))
     }
@@ -96,6 +99,7 @@ export class SoakMachine implements AsyncDisposable {
     writeFileSync(join(dir, 'boot-id'), `${randomUUID()}\n`)
     await this.run('mount', '--bind', join(dir, 'boot-id'), '/proc/sys/kernel/random/boot_id')
     await this.run('mount', '-t', 'tmpfs', 'tmpfs', join(dir, 'secrets'))
+    await this.run('mount', '--bind', join(dir, 'folders'), foldersDir)
 
     // Unless its data root is a shared mount, dockerd binds it onto itself and hides the mounts below.
     const dataRoot = join(dir, 'engine/data')
