@@ -178,6 +178,7 @@ async function updateBlog(): Promise<void> {
 
 /** Stores kept data, and a restore point of it. */
 async function updateNotes(): Promise<void> {
+  await worker.run('mkdir', `${foldersDir}/notes`)
   for (const version of ['1', '2']) {
     const stackFile = inputFile('notes.yaml', JSON.stringify(notesStack(version)))
     await cluster.meshctl(`stack deploy --resolve-image never -c ${stackFile} notes`)
