@@ -37,7 +37,7 @@ const sqliteSites = {
   wiki: { image: 'wiki' },
 }
 const hostOf = (stack: string): string => `${stack}.a.test`
-const pushWiki = `docker commit --change 'VOLUME /data' "$(docker create postgres-ha)" wiki; meshctl image push wiki`
+const pushWiki = `docker commit --change 'VOLUME /data' "$(docker create postgres-ha true)" wiki; meshctl image push wiki`
 
 const installScript = (version: string): string =>
   `apt install --yes ./meshd_${version}_${architecture}.deb </dev/null`
