@@ -79,7 +79,8 @@ export function draftOneOff(
     throw conflict(what, undefined, 'end one of them')
   }
 
-  const { spec, oneOff, lastingPaths, readOnlyPaths } = planOneOff(catalog, service, request, id)
+  const plan = planOneOff(catalog, service, request, id)
+  const { spec, oneOff, lastingPaths, readOnlyPaths, writer } = plan
   const body: Service = {
     Spec: spec,
     Endpoint: { Spec: { Mode: 'dnsrr' } },
@@ -91,6 +92,6 @@ export function draftOneOff(
   const object = { kind: 'service', id, ...attached.draft }
   return {
     changes: [{ kind: 'create', object }, ...attached.changes, ...checkReferences(object, view)],
-    response: { ID: id, LastingPaths: lastingPaths, ReadOnlyPaths: readOnlyPaths },
+    response: { ID: id, LastingPaths: lastingPaths, ReadOnlyPaths: readOnlyPaths, Writer: writer },
   }
 }

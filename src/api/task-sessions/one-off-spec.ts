@@ -5,18 +5,20 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { quotedBraces } from '#model/container-template.ts'
 import type { OneOff, ServiceSpec, TaskSpec } from '#model/docker.ts'
+import { containsPath } from '#model/formats/posix-path.ts'
 import { isJob, visibleSlot } from '#model/jobs/job.ts'
 import type { OneOffRequest } from '#model/responses/extensions.ts'
-import { namespaceLabel, oneOffsOf, type ServiceView } from '#model/service.ts'
+import { namespaceLabel, oneOffsOf, servicesOf, type ServiceView } from '#model/service.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import { hasRun, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import {
   classifyMounts,
   isDataPath,
-  writesData,
+  mayHoldDatabase,
   type ClassifiedMount,
 } from '#model/volumes/mounts.ts'
+import { mountsOfSlots } from '#model/volumes/users.ts'
 import { findOwnVolume, volumesNamed } from '#model/volumes/volume.ts'
 
 /** A one-off that is not stored yet. */
@@ -25,8 +27,10 @@ export interface OneOffPlan {
   readonly oneOff: OneOff
   /** The targets of the mounts that outlast a container. */
   readonly lastingPaths: readonly string[]
-  /** Those of them that the one-off may only read, because the service may be writing to them. */
+  /** Those of them that the one-off may only read, because `writer` may be writing to them. */
   readonly readOnlyPaths: readonly string[]
+  /** The name of a service that may write to that data: its own, or else another. Null if none may. */
+  readonly writer: string | null
 }
 
 /** The labels that a one-off inherits: those of other programs, and those about its container, data and callers. */
@@ -81,11 +85,12 @@ export function planOneOff(
     },
     lastingPaths: data.lastingPaths,
     readOnlyPaths: data.readOnlyPaths,
+    writer: data.writer,
   }
 }
 
 /** How a one-off reaches the data of its service. */
-interface OneOffData extends Pick<OneOffPlan, 'lastingPaths' | 'readOnlyPaths'> {
+interface OneOffData extends Pick<OneOffPlan, 'lastingPaths' | 'readOnlyPaths' | 'writer'> {
   readonly mounts: Mount[]
   /** The targets of the mounts to which the one-off must give no home. */
   readonly cachePaths: readonly string[]
@@ -110,9 +115,9 @@ function planData(
   )
 
   // Only a person may give data a second writer.
-  const written = targetsOf(lasting.filter(writesData))
-  const isOnlyWriter = written.length > 0 && isIdle(catalog, service)
-  const readOnlyPaths = isOnlyWriter || Writable ? [] : written
+  const written = classified.filter(mayHoldDatabase)
+  const writer = written.length > 0 ? findWriter(catalog, service, written) : null
+  const readOnlyPaths = writer === null || Writable ? [] : targetsOf(written)
   const mounts = (spec.TaskTemplate.ContainerSpec.Mounts ?? []).map((mount, index) => ({
     ...mount,
     ...(mount.Source && { Source: classified[index]?.source ?? mount.Source }),
@@ -126,7 +131,8 @@ function planData(
     lastingPaths: targetsOf(lasting),
     readOnlyPaths,
     cachePaths: targetsOf([...homeless, ...disposable]),
-    isOnlyWriter,
+    writer,
+    isOnlyWriter: written.length > 0 && writer === null,
     isPinned: local.length > 0 && homeless.length === local.length,
   }
 }
@@ -141,6 +147,23 @@ function modelTaskOf(catalog: CatalogReader, { id }: ServiceView): TaskView | un
   return tasks.sort((left, right) => rank(left) - rank(right) || left.slot - right.slot)[0]
 }
 
+/** Names a service that may write to these mounts of `service`, or below them. */
+function findWriter(
+  catalog: CatalogReader,
+  service: ServiceView,
+  mounts: readonly ClassifiedMount[],
+): string | null {
+  if (!isIdle(catalog, service)) return service.name
+
+  const isSameData = (other: ClassifiedMount): boolean =>
+    mounts.some(
+      ({ source, isBind }) => isBind === other.isBind && containsPath(source, other.source),
+    )
+  const writes = (other: ServiceView): boolean =>
+    mountsOfSlots(other, mayHoldDatabase).some(isSameData) && !isIdle(catalog, other)
+  return servicesOf(catalog).find(writes)?.name ?? null
+}
+
 /** Whether nothing of a service writes, or is about to. A service that sleeps or crashes may start at any time. */
 function isIdle(catalog: CatalogReader, service: ServiceView): boolean {
   if (!isScaledToZero(service.mode) && !isJob(service.body.Spec.Mode)) return false
@@ -148,7 +171,7 @@ function isIdle(catalog: CatalogReader, service: ServiceView): boolean {
   return writers.every(({ id }) => tasksOfService(catalog, id).every(({ hasEnded }) => hasEnded))
 }
 
-/** Whether a one-off can write to any mount. `writesData` would miss data without a home, which its label calls a cache. */
+/** Whether a one-off can write to any mount. `mayHoldDatabase` would miss data without a home, which its label calls a cache. */
 const hasWritableMount = ({ body }: ServiceView): boolean =>
   body.Spec.TaskTemplate.ContainerSpec.Mounts?.some(({ ReadOnly }) => !ReadOnly) === true
 

@@ -297,6 +297,8 @@ export interface CreatedOneOff {
   readonly ID: string
   /** The targets of the mounts that outlast its container. */
   readonly LastingPaths: readonly string[]
-  /** Those of them that it may only read, because the service may be writing to them. */
+  /** Those of them that it may only read, because `Writer` may be writing to them. */
   readonly ReadOnlyPaths: readonly string[]
+  /** The name of a service that may write to that data. */
+  readonly Writer: string | null
 }

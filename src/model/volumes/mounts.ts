@@ -116,6 +116,15 @@ export const isDataPath = (path: string): boolean =>
 export const writesData = (mount: ClassifiedMount): boolean =>
   mount.isWritable && mount.class !== 'disposable' && isDataPath(mount.source)
 
+const volatileFolders = /^\/(?:$|(?:dev|proc|run|sys|var\/(?:log|run))(?:\/|$))/
+
+/** Whether a mount can hold a database. Besides data, that is a folder such as `/usr/local/pgsql`, which is not kept. */
+export const mayHoldDatabase = (mount: ClassifiedMount): boolean =>
+  mount.isWritable &&
+  mount.class !== 'disposable' &&
+  !isSocket(mount.source) &&
+  !volatileFolders.test(cleanPath(mount.source))
+
 /** The volumes and paths to which a container with these expanded mounts can write. */
 export const writtenSourcesOf = (mounts: readonly Mount[]): string[] =>
   mounts.flatMap(({ Source, ReadOnly }) => (!Source || ReadOnly || isSocket(Source) ? [] : Source))

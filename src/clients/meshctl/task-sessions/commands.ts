@@ -64,7 +64,7 @@ function addRunCommand(program: Command, withSession: WithSession): void {
       "Working directory of the command (default: the service's)",
     )
     .option('--entrypoint <program>', "Replace the entrypoint; '' runs the command without one")
-    .option('--writable', "Write to the service's data even while the service may do so")
+    .option('--writable', "Write to the service's data even while a service may do so")
     // Compose's users type these, and both always hold.
     .addOption(new Option('--rm').hideHelp())
     .addOption(new Option('-i, --interactive').hideHelp())

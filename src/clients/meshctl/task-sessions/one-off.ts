@@ -10,6 +10,7 @@ export interface PreparedOneOff extends AsyncDisposable {
   /** The paths at which it has the service's data. */
   readonly lastingPaths: readonly string[]
   readonly readOnlyPaths: readonly string[]
+  readonly writer: string | null
 }
 
 const firstPollMs = 25
@@ -40,6 +41,7 @@ export async function prepareOneOff(
       task: { Name: `${ServiceName}.${Slot}.${ID}`, NodeName },
       lastingPaths: created.LastingPaths,
       readOnlyPaths: created.ReadOnlyPaths,
+      writer: created.Writer,
       [Symbol.asyncDispose]: remove,
     }
   } catch (error) {

@@ -42,7 +42,7 @@ export async function runOneOff(
   if (oneOff.readOnlyPaths.length > 0) {
     const paths = oneOff.readOnlyPaths.join(', ')
     io.err(
-      `note: read-only while ${service} may write there: ${paths}; stop it first, or add --writable\n`,
+      `note: read-only while ${oneOff.writer} may write there: ${paths}; stop it first, or add --writable\n`,
     )
   }
 

@@ -54,6 +54,25 @@ test('a one-off of a stopped service is the only writer, until it has ended', ()
   assert.equal(cluster.placeOf('db'), 'b')
 })
 
+test('a one-off of a stopped service only reads the data that another service writes', () => {
+  const cluster = withDatabase()
+  setStopped(cluster, true)
+  cluster.deploy('renamed')
+  assert.ok(isReadOnly(run(cluster)))
+})
+
+for (const [Source, isGuarded] of [
+  ['/usr/local/pgsql/data', true],
+  ['/var/lib/docker/volumes/old/_data', true],
+  ['/var/log/app', false],
+  ['/var/run/docker.sock', false],
+] as const) {
+  test(`a one-off beside its service ${isGuarded ? 'only reads' : 'may write'} ${Source}`, () => {
+    const cluster = withDatabase({ mounts: [{ Type: 'bind', Source, Target: '/data' }] })
+    assert.equal(isReadOnly(run(cluster)), isGuarded)
+  })
+}
+
 test('of two one-offs that were both told to write, one waits', () => {
   const cluster = withDatabase()
   setStopped(cluster, true)
