@@ -76,7 +76,7 @@ export async function queryTree(
 }
 
 /**
- * Fills the empty folder `to` while tasks write to `from`, in about half the time of rsync. The kernel copies
+ * Fills the empty folder `to` while tasks write to `from`. That is faster than rsync: the kernel copies
  * the bytes, or shares them where the file system can. A later pass of rsync must add what has failed.
  */
 export function seedFolder(from: string, to: string, signal: AbortSignal): Promise<void> {
