@@ -1,12 +1,18 @@
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { deleteChange } from '#model/catalog-object.ts'
+import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
+import { deleteChange, memoize } from '#model/catalog-object.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import { taskRecordOf } from '#model/observed.ts'
 import type { ApiTrafficStatus } from '#model/responses/traffic.ts'
-import { servicesOf, servingOf, type ServiceView } from '#model/service.ts'
+import {
+  serviceById,
+  servicesOf,
+  serviceView,
+  servingOf,
+  type ServiceView,
+} from '#model/service.ts'
 import { runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { endStep, failCanary, holdCanary, stepOf } from '#model/traffic/canary.ts'
 import {
@@ -225,13 +231,18 @@ export class TrafficController {
   }
 }
 
+/** The services with a traffic label. Cached, so that the cost of a round does not grow with the others. */
+const labelledServices = memoize((objects: readonly StoredObject[]) =>
+  objects
+    .map(serviceView)
+    .filter(({ body, mesh }) => body.OneOff === undefined && hasTrafficLabel(mesh.traffic)),
+)
+
 /** Returns the services that have a label or a state, or all if the cluster rebalances. */
 function controlledServices(catalog: CatalogReader): ServiceView[] {
-  const services = servicesOf(catalog)
-  if (clusterOf(catalog)?.rebalances === true) return services
-  return services.filter(
-    ({ id, mesh }) => hasTrafficLabel(mesh.traffic) || catalog.get(trafficKind, id) !== undefined,
-  )
+  if (clusterOf(catalog)?.rebalances === true) return servicesOf(catalog)
+  const withState = catalog.list(trafficKind).flatMap(({ id }) => serviceById(catalog, id) ?? [])
+  return [...new Set([...labelledServices(catalog.list('service')), ...withState])]
 }
 
 function isMeasured(catalog: CatalogReader, service: ServiceView): boolean {
