@@ -215,13 +215,15 @@ function findRemovals(
         (other) => other.body.Source === 'acme' && other.object.version > object.version,
       ),
     )
+  const hasExpired = ({ body }: CertificateView): boolean => nowMs >= body.NotAfterMs
+  // Usually none has, and the leader need not look up every name.
+  if (!managed.some(hasExpired)) return managed.filter(isReplaced)
+
   const lastResorts = new Set(
     names.flatMap((name) => {
       const matching = certificatesFor(catalog, name)
       return matching.some(({ body }) => isValidAt(body, nowMs)) ? [] : matching
     }),
   )
-  return managed.filter(
-    (one) => isReplaced(one) || (nowMs >= one.body.NotAfterMs && !lastResorts.has(one)),
-  )
+  return managed.filter((one) => isReplaced(one) || (hasExpired(one) && !lastResorts.has(one)))
 }
