@@ -109,10 +109,12 @@ export const deviceInSpecs = (
   catalog: CatalogReader,
   { Name, Services }: Volume,
 ): string | undefined =>
-  deviceOf(
-    Services.flatMap((service) => serviceByName(catalog, service) ?? []),
-    Name,
-  )
+  isKeptFolder(Name)
+    ? Name
+    : deviceOf(
+        Services.flatMap((service) => serviceByName(catalog, service) ?? []),
+        Name,
+      )
 
 /**
  * Whether the service of a mount holds the volume. As in Swarm, a service that is scaled to zero
