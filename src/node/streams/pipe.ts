@@ -8,16 +8,17 @@ import { runProgram, type ProgramOptions } from '#platform/runtime/run-program.t
 
 /**
  * The pipe program. It sends its arguments as one line over the channel that it inherits, and then copies
- * until either direction ends. It has no keys and chooses no destination.
+ * until either direction ends. It exits with 1 if a read or a write fails. It has no keys and chooses no
+ * destination.
  */
 const pipeScript = [
   // restic 0.18 kills a program that closes its error output, so descriptor 5 keeps that open.
   'exec 4<&0 5>&2 2>/dev/null',
   `echo "$*" >&${channelFd}`,
-  `cat <&${channelFd} & reader=$!`,
-  `{ cat <&4 >&${channelFd}; kill $reader; } >&- 5>&- & exec <&- >&-`,
-  'wait $reader',
-  'exit 0',
+  `cat <&${channelFd} 2>&5 & reader=$!`,
+  // The writer reports through the reader: SIGTERM, or 143, for the end of its input, and SIGKILL for a failure.
+  `{ cat <&4 >&${channelFd} && kill $reader || kill -KILL $reader; } >&- 5>&- & exec <&- >&-`,
+  'wait $reader || [ $? = 143 ] || { echo "the pipe to meshd has failed" >&5; exit 1; }',
 ].join('; ')
 
 /** For `rsync -e` and restic's `-o rclone.program=`. Both split it at spaces outside quotes. */

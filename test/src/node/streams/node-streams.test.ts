@@ -50,6 +50,19 @@ test('the pipe program ends with its input, and its stream then closes', async (
   await waitFor('the stream closes', () => near.destroyed)
 })
 
+test('the pipe program fails if it cannot read or write', async () => {
+  // A folder cannot be read, and /dev/full cannot be written.
+  for (const redirection of ['</', '>/dev/full']) {
+    const { onChannel } = createPipe(async () => new PassThrough())
+    const input = new PassThrough()
+    input.write('data')
+    const command = ['-c', `${pipeCommand} ${redirection}`]
+    const { code, errors } = await runProgram('sh', command, { input, onChannel })
+    assert.equal(code, 1, redirection)
+    assert.match(errors, /the pipe to meshd has failed/)
+  }
+})
+
 test('writes that are sent together arrive in order, wherever a frame cuts them', async () => {
   using network = new StreamNetwork()
   const { near, far } = await openPair(network)
