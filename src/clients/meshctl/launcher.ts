@@ -78,8 +78,15 @@ function findCachePath(words: readonly string[]): string | null {
   return join(runtimeDir, 'meshd', `${name.join('-').replaceAll(/[^a-z-]/g, '')}.cache`)
 }
 
+/**
+ * Reads a cache, unless it is damaged. V8 does not check the code, and would crash. So the file has its
+ * content twice, which costs less than loading a module with a checksum.
+ */
 function readCache(path: string): CodeCache['code'] | null {
-  const cache = orNull(() => deserialize(readFileSync(path)) as CodeCache)
+  const file = orNull(() => readFileSync(path))
+  const content = file?.subarray(0, file.length / 2)
+  if (!file || !content?.equals(file.subarray(content.length))) return null
+  const cache = orNull(() => deserialize(content) as CodeCache)
   return cache?.build === build ? cache.code : null
 }
 
@@ -88,5 +95,6 @@ function saveCache(path: string): void {
   const code = new Map(cachedCode)
   for (const [name, { script }] of chunks) code.set(name, script.createCachedData())
   mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
-  saveFile(path, serialize({ build, code } satisfies CodeCache), 'replace')
+  const content = serialize({ build, code } satisfies CodeCache)
+  saveFile(path, Buffer.concat([content, content]), 'replace')
 }

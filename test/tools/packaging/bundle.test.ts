@@ -141,6 +141,11 @@ test('the code cache of a command holds what it ran, and only of this build', as
   const unrun = new Script(readFileSync(join(dir, 'lib', name), 'utf8')).createCachedData()
   assert.ok(Number(ran?.length) > unrun.length * 1.2)
 
+  const damaged = readFileSync(cache)
+  const start = damaged.indexOf(ran ?? '')
+  writeFileSync(cache, damaged.fill(0xff, start + 100, start + 2000))
+  assert.notEqual(await save(), first)
+
   writeFileSync(cache, 'damaged')
   const second = await save()
   assert.ok(statSync(cache).size > 100_000)
