@@ -589,6 +589,7 @@ export class HostNetworks implements Disposable {
       run,
       ingressUser ?? { uid: 0, name: 'root' },
       taskBridges,
+      isCheck,
     )
     if (this.#missingBridges.length === 0) this.#linksKey = key
   }

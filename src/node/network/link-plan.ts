@@ -176,6 +176,15 @@ function deviceCommands(
   return commands
 }
 
+/** Lists the networks whose bridge or TAP device is missing, or is not set up yet. */
+export function incompleteNetworks(
+  networks: readonly WantedLinks[],
+  links: readonly HostLink[],
+): WantedLinks[] {
+  const byName = new Map(links.map((link) => [link.ifname, link]))
+  return networks.filter(({ id }) => deviceCommands(id, byName, 0).length > 0)
+}
+
 /** Whether a bridge has a port other than its TAP device. */
 export const hasContainers = (bridge: string, links: readonly HostLink[]): boolean =>
   links.some(({ master, ifname }) => master === bridge && !isTapDevice(ifname))

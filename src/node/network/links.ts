@@ -7,6 +7,7 @@ import { TapQueue } from '#platform/kernel/tap.ts'
 import type { RunCommand } from './host-command.ts'
 import {
   hasContainers,
+  incompleteNetworks,
   isBridgeDevice,
   planLinks,
   sysctlsOf,
@@ -28,6 +29,7 @@ const maxAttempts = 3
  * Brings TAP devices, bridge settings, routes and policy rules in line with `networks`, and deletes the TAP
  * devices of other networks. It also restores `taskBridges`.
  *
+ * @param isCheck - Reads the sysctls of all networks. Otherwise it reads only those of new devices.
  * @returns The ids of the networks whose bridge does not exist.
  * @throws Error with the message of `ip`.
  */
@@ -36,6 +38,7 @@ export async function syncLinks(
   run: RunCommand,
   owner: TapOwner,
   taskBridges: readonly TaskBridgeLink[] = [],
+  isCheck = true,
 ): Promise<string[]> {
   for (let attempt = 1; ; attempt++) {
     const state = await readState(run)
@@ -46,11 +49,12 @@ export async function syncLinks(
       ...planRoutes(networks, state),
     ]
 
-    await setSysctls(networks)
+    const incomplete = incompleteNetworks(networks, state.links)
+    await setSysctls(isCheck ? networks : incomplete)
     const script = commands.map((command) => `${command}\n`).join('')
     const error = script === '' ? null : (await run('ip', ['-force', '-batch', '-'], script)).error
     // Once more, for the TAP devices that are new.
-    if (script !== '') await setSysctls(networks)
+    await setSysctls(incomplete)
     if (error !== null && attempt === maxAttempts) throw new Error(error)
 
     // A new bridge needs its address, and that brings routes that the next plan deletes.

@@ -11,7 +11,12 @@ import {
 } from '#node/network/engine-plan.ts'
 import { planDnsAccess } from '#node/network/dns-access.ts'
 import { isEngineLocal, localSubnetsOf } from '#node/network/host-support.ts'
-import { planLinks, tapsOfOthers, type HostLink } from '#node/network/link-plan.ts'
+import {
+  incompleteNetworks,
+  planLinks,
+  tapsOfOthers,
+  type HostLink,
+} from '#node/network/link-plan.ts'
 import { planRoutes } from '#node/network/route-plan.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import { network, peer, self, table } from './test-network.ts'
@@ -85,6 +90,16 @@ test('links are planned from what exists, and foreign devices are left alone', (
     link(tap, { master: bridge, flags: ['UP', 'NOARP'] }),
   ]
   assert.deepEqual(planLinks(wanted, complete), [])
+})
+
+test('a network is incomplete until its bridge and its TAP device are set up', () => {
+  const ownBridge = link(bridge, { address: bridgeMac })
+  const ownTap = link(tap, { master: bridge, flags: ['UP', 'NOARP'] })
+  for (const links of [[], [ownBridge], [link(bridge), ownTap], [ownBridge, link(tap)]]) {
+    assert.deepEqual(incompleteNetworks(wanted, links), wanted)
+  }
+  const newPort = link('veth1', { master: bridge })
+  assert.deepEqual(incompleteNetworks(wanted, [ownBridge, ownTap, newPort]), [])
 })
 
 test('a deleted bridge is restored only for its containers, and removed after them', () => {
