@@ -1,5 +1,5 @@
-// Waits for one service or job.
-import type { Session } from '../session/session.ts'
+// Waits for services or jobs, one at a time.
+import { forEachItem, type Session } from '../session/session.ts'
 import { isActiveJob, type ServiceChange } from './convergence.ts'
 import { printDisruptions } from './disruptions.ts'
 import { RouteWatch } from './route-watch.ts'
@@ -11,6 +11,7 @@ import { nullIfTransient, pollUntil, type WaitOptions } from './wait.ts'
  * Waits until a service's tasks match its spec, and prints the progress and finally its URLs.
  * For a job, it waits for the run that the latest create, update or `run` started, if there is one.
  *
+ * @param waitedMs - How long the command has waited for other services since the change.
  * @throws CommandError if the wait times out or is interrupted, if the update or the run fails, or if
  *   a route is not served after a change of the spec.
  */
@@ -19,8 +20,9 @@ export async function converge(
   id: string,
   options: WaitOptions,
   change: ServiceChange = 'update',
+  waitedMs = 0,
 ): Promise<void> {
-  const wait = new ServiceWait(session, options, { change, isDeploy: false })
+  const wait = new ServiceWait(session, options, { change, isDeploy: false, waitedMs })
   const view = new ServiceWaitView(session, id, wait, options)
   const routes = new RouteWatch(session, options, (line) => view.printLine(line))
 
@@ -39,6 +41,24 @@ export async function converge(
   await printDisruptions(session, [wait], options)
   await throwIfFailed(session.io, [wait], routes)
   await view.printOutcome()
+}
+
+/**
+ * Waits for services that have all been changed, and goes on after a failure. They settle at the same
+ * time, so the wait for one counts for the later ones.
+ *
+ * @param changes - By the id of each service.
+ * @throws CommandError for the first failure, after printing the others.
+ */
+export function convergeEach(
+  session: Session,
+  changes: ReadonlyMap<string, ServiceChange>,
+  options: WaitOptions,
+): Promise<void> {
+  const startedMs = session.io.nowMs()
+  return forEachItem([...changes], session, ([id, change]) =>
+    converge(session, id, options, change, session.io.nowMs() - startedMs),
+  )
 }
 
 async function readService({ client }: Session, id: string): Promise<ServicePoll> {

@@ -61,12 +61,14 @@ export const isActiveJob = ({ JobStatus, Spec }: ApiService): boolean =>
  * @param current - The tasks that match the current spec, with their `UptimeMs`.
  * @param change - A rollback is a failure only after an update. Otherwise the user requested it,
  *   or it belongs to an earlier command.
+ * @param waitedMs - How long the command has waited for other services since the change.
  */
 export function convergenceOf(
   service: ApiService,
   tasks: readonly ApiTask[],
   current: readonly ApiTask[],
   change: ServiceChange,
+  waitedMs = 0,
 ): Convergence {
   const { Spec, UpdateStatus: update } = service
   const upToDate = new Set(current.map(({ ID }) => ID))
@@ -92,7 +94,7 @@ export function convergenceOf(
   const failure = findFailure(service, tasks, change, { progress, hasCompleted, hasFailed })
 
   // A scale or a start releases nothing new, so its tasks are not monitored.
-  const { monitorLeftMs, settleLeftMs, ...timing } = timingOf(service, progress, current)
+  const { monitorLeftMs, settleLeftMs, ...timing } = timingOf(service, progress, current, waitedMs)
   const stableMs = Math.max(isSettling ? settleLeftMs : 0, change === 'scale' ? 0 : monitorLeftMs)
   const isWorking = service.Traffic?.Canary?.StartedAt !== undefined
   const failed = tasks.filter((task) => hasTaskFailed(task) && upToDate.has(task.ID))
@@ -117,20 +119,21 @@ function timingOf(
   { Spec, UpdateStatus }: ApiService,
   { tasks }: ServiceProgress,
   current: readonly ApiTask[],
+  waitedMs: number,
 ) {
   const isRollback = isInRollback({ UpdateStatus })
   const { monitorMs, delayMs } = rolloutView(isRollback ? Spec.RollbackConfig : Spec.UpdateConfig)
   const deadlineMs = readLabel(Spec.Labels, 'mesh.update.deadline') ?? defaultUpdateDeadlineMs
 
   const uptimes = new Map(current.map(({ ID, UptimeMs }) => [ID, UptimeMs]))
-  const monitorLeftMs = tasks
+  const uptimeMs = tasks
     .filter(isRunning)
-    .reduce((longest, { ID }) => Math.max(longest, monitorMs - (uptimes.get(ID) ?? 0)), 0)
+    .reduce((shortest, { ID }) => Math.min(shortest, uptimes.get(ID) ?? 0), Infinity)
   // Each write resets the status, and an update completes only after the cluster has watched it for `monitor`.
   const watchedMs = UpdateStatus?.State.endsWith('completed') === true ? monitorMs : 0
   return {
-    monitorLeftMs,
-    settleLeftMs: Math.max(0, settleMs - watchedMs),
+    monitorLeftMs: Math.max(0, monitorMs - uptimeMs),
+    settleLeftMs: Math.max(0, settleMs - Math.max(watchedMs, Math.min(waitedMs, uptimeMs))),
     maxStepMs: Math.max(deadlineMs, defaultUpdateDeadlineMs) + delayMs + monitorMs,
     isRollingBack: UpdateStatus?.State === 'rollback_started',
   }

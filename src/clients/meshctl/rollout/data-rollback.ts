@@ -8,8 +8,8 @@ import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import { describeRollback, planReturn } from '../../compose/stack/rollback-plan.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { confirm, forEachItem, type Session } from '../session/session.ts'
-import { converge } from './converge.ts'
+import { confirm, type Session } from '../session/session.ts'
+import { convergeEach } from './converge.ts'
 import {
   describeAge,
   describeOmitted,
@@ -68,7 +68,7 @@ export async function rollBackWithData(
   const restored = await waitForData(session, subject, wait.timeoutMs ?? defaultTimeoutMs)
   if (!wait.isQuiet) io.out(`${describeSetAside(restored)}\n`)
   const lasting = services.filter(({ Spec }) => !isJob(Spec.Mode))
-  await forEachItem(lasting, session, ({ ID }) => converge(session, ID, wait, 'rollback'))
+  await convergeEach(session, new Map(lasting.map(({ ID }) => [ID, 'rollback'])), wait)
   if (!wait.isQuiet) io.out(`${title} rolled back, with its data\n`)
 }
 

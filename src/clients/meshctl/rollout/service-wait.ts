@@ -30,6 +30,8 @@ export interface WaitGoal {
    * of an unchanged service. Any other command answers only for its own change.
    */
   readonly isDeploy: boolean
+  /** How long the command has waited for other services since the change. */
+  readonly waitedMs?: number
 }
 
 /** What one poll has read about a service. */
@@ -159,7 +161,7 @@ export class ServiceWait {
     // A repeated deploy changes nothing while the update of the first attempt goes on, but shares its outcome.
     const sharesRollback = this.goal.isDeploy && this.release.fate === 'rolled-back'
     const change = sharesRollback ? 'update' : this.goal.change
-    return { convergence: convergenceOf(service, tasks, current, change) }
+    return { convergence: convergenceOf(service, tasks, current, change, this.goal.waitedMs) }
   }
 
   /** Makes the progress unknown until the next `observe`. The service must then become stable again. */

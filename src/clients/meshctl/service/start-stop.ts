@@ -5,7 +5,7 @@ import { isStopped } from '#model/labels/service-labels.ts'
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import { withStopped } from '#model/service.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
-import { converge } from '../rollout/converge.ts'
+import { converge, convergeEach } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './find-service.ts'
@@ -49,7 +49,7 @@ export async function setServicesState(
   })
 
   if (flags.detach === true) return
-  await forEachItem([...changes], session, ([id, change]) => converge(session, id, options, change))
+  await convergeEach(session, changes, options)
   // People stop a service in order to copy its data.
   const hint = 'see their state with `meshctl service ps`'
   if (isStop) await waitUntilStopped(session, [...services.values()], flags, hint)

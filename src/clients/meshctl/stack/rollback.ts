@@ -9,7 +9,7 @@ import {
   type StackRollbackPlan,
 } from '../../compose/stack/rollback-plan.ts'
 import { checkChange } from '../access/check.ts'
-import { converge } from '../rollout/converge.ts'
+import { convergeEach } from '../rollout/converge.ts'
 import { rollBackWithData, type RollbackFlags } from '../rollout/data-rollback.ts'
 import { offerDataRollback, readRestorePoint } from '../../api-client/restore-point.ts'
 import { waitOptions } from '../rollout/wait.ts'
@@ -60,7 +60,7 @@ export async function rollBackStack(
 
   await forEachItem(services, session, (service) => submitRollback(session, service))
   if (flags.detach === true) return
-  await forEachItem(services, session, ({ ID }) => converge(session, ID, wait, 'rollback'))
+  await convergeEach(session, new Map(services.map(({ ID }) => [ID, 'rollback'])), wait)
   if (!wait.isQuiet) io.out(`stack ${stack} rolled back\n`)
 }
 

@@ -17,6 +17,7 @@ interface Case {
   readonly change?: ServiceChange
   /** How long the tasks have run. The default is an hour. */
   readonly uptimeMs?: number
+  readonly waitedMs?: number
   readonly spec?: object
 }
 
@@ -33,6 +34,7 @@ function evaluate({
   update,
   change = 'update',
   uptimeMs = 3_600_000,
+  waitedMs,
   spec,
 }: Case): Convergence {
   const tasks = texts.map(taskOf)
@@ -49,7 +51,7 @@ function evaluate({
   const current = tasks.flatMap((task) =>
     task.ID.startsWith('old') ? [] : { ...task, UptimeMs: uptimeMs },
   )
-  return convergenceOf(service, tasks, current, change)
+  return convergenceOf(service, tasks, current, change, waitedMs)
 }
 
 const outcomeOf = ({ failure, isDone, stableMs }: Convergence): string =>
@@ -58,6 +60,13 @@ const outcomeOf = ({ failure, isDone, stableMs }: Convergence): string =>
 const cases: readonly (readonly [name: string, input: Case, outcome: string])[] = [
   ['all tasks run', { tasks: ['running'] }, 'done if stable'],
   ['nothing was changed', { tasks: ['running'], change: 'none' }, 'done'],
+  ['another service was awaited first', { tasks: ['running'], waitedMs: 1000 }, 'done'],
+  ['the same, only briefly', { tasks: ['running'], waitedMs: 900 }, 'done if stable'],
+  [
+    'the same, and the task has just started',
+    { tasks: ['running'], change: 'scale', uptimeMs: 900, waitedMs: 60_000 },
+    'done if stable',
+  ],
   ['a task starts', { tasks: ['running', 'starting'], replicas: 2 }, 'wait'],
   ['a surplus task runs', { tasks: ['running', 'running'] }, 'wait'],
   ['a task is outdated', { tasks: ['old running'] }, 'wait'],
