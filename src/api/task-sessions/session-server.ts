@@ -11,7 +11,7 @@ import { isEngineFault, isUnreachable } from '#node/containers/engine-fault.ts'
 import { encodeFrameHeader } from '#model/formats/log-frames.ts'
 import { advise, sessionRemedies } from '#model/remedies.ts'
 import { toNodeError } from '#model/node-errors.ts'
-import { writeInBatch } from '#platform/runtime/batched-pipe.ts'
+import { inBatches, writeInBatch } from '#platform/runtime/batched-pipe.ts'
 import { countBufferGarbage } from '#platform/runtime/buffer-garbage.ts'
 import { joinStream, superviseSession } from '#wire/task-session/link.ts'
 import {
@@ -112,7 +112,7 @@ async function serveFiles(
 
   respond(stream, 200, true)
   stream.once('wantTrailers', () => stream.sendTrailers({ [completeTrailer]: '1' }))
-  await pipeline(body, stream.resume())
+  await pipeline(body, inBatches(stream.resume()))
 }
 
 /** Converts a failure to reach a task, or to run a command in it, to an API error. */

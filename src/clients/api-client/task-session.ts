@@ -181,7 +181,10 @@ export class TaskSession implements Disposable {
     )
     await this.#accepted(stream)
     try {
-      yield* stream
+      for await (const chunk of stream as AsyncIterable<Buffer>) {
+        countBufferGarbage(chunk.length)
+        yield chunk
+      }
     } catch {
       throw this.#lost()
     }

@@ -1,7 +1,7 @@
 // Writes bulk data in large batches. Node reads 64 KiB at a time, and 16 KiB from TLS and HTTP/2, and
 // each write costs system calls and wakes the next process on the way.
 import type { Socket } from 'node:net'
-import type { Writable } from 'node:stream'
+import { Writable } from 'node:stream'
 import { countBufferGarbage } from './buffer-garbage.ts'
 import { readInPlace } from './read-in-place.ts'
 
@@ -33,6 +33,21 @@ export function flushBatch(to: Writable): void {
   clearTimeout(timers.get(to))
   if (timers.delete(to)) to.uncork()
 }
+
+/** Returns a stream that writes to `to` in batches, and ends it. It neither gets nor passes on errors. */
+export const inBatches = (to: Writable): Writable =>
+  new Writable({
+    write(chunk: Buffer, _encoding, done) {
+      countBufferGarbage(chunk.length)
+      if (writeInBatch(to, chunk)) done()
+      else to.once('drain', done)
+    },
+    final(done) {
+      flushBatch(to)
+      to.end()
+      done()
+    },
+  })
 
 /**
  * Like `from.pipe(to)`, with chunks of up to `batchBytes`.

@@ -6,6 +6,7 @@ import { text } from 'node:stream/consumers'
 import type { ContainerInspectInfo } from 'dockerode'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { asData } from '#mesh/base/mesh-error.ts'
+import { inBatches } from '#platform/runtime/batched-pipe.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import type { PathStat } from '#wire/task-session/protocol.ts'
 import { engineFault } from '../engine-fault.ts'
@@ -53,7 +54,7 @@ export class DockerFiles implements TaskFiles {
 
     const upload = await this.#open('PUT', folder, signal)
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      archive.pipe(upload.once('response', resolve).on('error', reject))
+      archive.pipe(inBatches(upload.once('response', resolve).on('error', reject)))
     })
     await text(await accepted(response))
   }

@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict'
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
+import { createServer as createHttpServer, request } from 'node:http'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
-import { PassThrough, Writable } from 'node:stream'
+import { PassThrough, Readable, Writable } from 'node:stream'
+import { buffer, text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { pipeInBatches, writeInBatch } from '#platform/runtime/batched-pipe.ts'
+import { inBatches, pipeInBatches, writeInBatch } from '#platform/runtime/batched-pipe.ts'
 import { waitFor } from '#test/support/eventually.ts'
 
 const chunk = Buffer.alloc(16 * 1024)
@@ -53,4 +55,20 @@ test('a destination that does not read pauses the source, and later gets everyth
   await waitFor('the source is paused', () => from.isPaused() && to.writableLength > 0)
   assert.ok(to.writableLength <= 2 ** 20)
   assert.ok(Buffer.concat(await to.toArray()).equals(data))
+})
+
+test('an HTTP request gets all data in batches, also before it is connected and when its server is slow', async () => {
+  await using server = createHttpServer((upload, response) => {
+    setTimeout(() => void buffer(upload).then((body) => response.end(hash('sha256', body))), 50)
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as AddressInfo
+
+  for (const count of [1, 1000]) {
+    const chunks = Array.from({ length: count }, () => randomBytes(chunk.length))
+    const upload = request({ host: '127.0.0.1', port, method: 'PUT', agent: false })
+    Readable.from(chunks).pipe(inBatches(upload))
+    const [response] = (await once(upload, 'response')) as [Readable]
+    assert.equal(await text(response), hash('sha256', Buffer.concat(chunks)))
+  }
 })
