@@ -45,9 +45,11 @@ export async function showLogsOfAll(
   services: readonly ApiService[],
   flags: LogFlags,
 ): Promise<void> {
-  const show = ({ ID, Spec }: ApiService): Promise<void> => {
-    const raw = flags.raw === true || Spec.TaskTemplate.ContainerSpec.TTY === true
-    return showLogs(session, ID, { ...flags, raw })
+  const nodeNames: NodeNames = new Map()
+  const show = (service: ApiService): Promise<void> => {
+    const subject = subjectOf(service)
+    const raw = flags.raw === true || subject.hasTerminal
+    return printLog(session, subject, { ...flags, raw }, nodeNames)
   }
   const sorted = services.toSorted((left, right) => left.Spec.Name.localeCompare(right.Spec.Name))
   if (flags.follow === true) await Promise.all(sorted.map(show))
@@ -64,12 +66,23 @@ export async function showLogs(
   reference: string,
   flags: LogFlags,
 ): Promise<void> {
+  await printLog(session, await findSubject(session, reference), flags, new Map())
+}
+
+/** The names of the nodes that a command has asked for, by id. */
+type NodeNames = Map<string, Promise<string>>
+
+async function printLog(
+  session: Session,
+  subject: ResolvedSubject,
+  flags: LogFlags,
+  nodeNames: NodeNames,
+): Promise<void> {
   const { io, client } = session
   const { tail = 'all', raw: isRaw = false, timestamps = false } = flags
   if (!/^(?:all|\d{1,9})$/.test(tail)) {
     throw invalidValue('--tail', tail, 'use a number of lines, or all')
   }
-  const subject = await findSubject(session, reference)
   if (subject.hasTerminal && !isRaw) {
     throw usageError(
       'the logs of a service with a TTY cannot be prefixed with task names',
@@ -88,7 +101,8 @@ export async function showLogs(
 
   const cache = new Map<string, string>()
   const prefixOf = async (details: string): Promise<string> => {
-    const prefix = cache.get(details) ?? (await fetchPrefix(session, details, flags, subject))
+    const prefix =
+      cache.get(details) ?? (await fetchPrefix(session, details, flags, subject, nodeNames))
     if (cache.size < maxCachedNames) cache.set(details, prefix)
     return prefix
   }
@@ -108,16 +122,17 @@ interface ResolvedSubject extends LogSubject {
   readonly padding: number
 }
 
+function subjectOf({ ID, Spec }: ApiService): ResolvedSubject {
+  const { TTY } = Spec.TaskTemplate.ContainerSpec
+  const padding = String(
+    Spec.Mode?.Replicated?.Replicas ?? Spec.Mode?.ReplicatedJob?.TotalCompletions ?? 0,
+  ).length
+  return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
+}
+
 async function findSubject({ client }: Session, reference: string): Promise<ResolvedSubject> {
   const service = await client.call('GET /services/{}', reference).catch(nullIfNotFound)
-  if (service !== null) {
-    const { ID, Spec } = service
-    const { TTY } = Spec.TaskTemplate.ContainerSpec
-    const padding = String(
-      Spec.Mode?.Replicated?.Replicas ?? Spec.Mode?.ReplicatedJob?.TotalCompletions ?? 0,
-    ).length
-    return { kind: 'service', id: ID, hasTerminal: TTY === true, padding }
-  }
+  if (service !== null) return subjectOf(service)
   const task = await client.call('GET /tasks/{}', reference).catch(nullIfNotFound)
   if (task === null) throw await noSuchService(client, reference, 'task or service')
   const hasTerminal = task.Spec.ContainerSpec.TTY === true
@@ -151,6 +166,7 @@ async function fetchPrefix(
   details: string,
   flags: LogFlags,
   subject: ResolvedSubject,
+  nodeNames: NodeNames,
 ): Promise<string> {
   const context = new Map<string, string>()
   const rest: string[] = []
@@ -165,9 +181,8 @@ async function fetchPrefix(
   const task = await client.call('GET /tasks/{}', id).catch(() => null)
   const slot = String(task?.Slot ?? 0)
   const service = flags.resolve ? task?.ServiceName : context.get('service.id')
-  const nodeLabel = flags.resolve
-    ? await client.call('GET /nodes/{}', node).then(nodeName, () => node)
-    : node
+  const fetchName = () => client.call('GET /nodes/{}', node).then(nodeName, () => node)
+  const nodeLabel = flags.resolve ? await nodeNames.getOrInsertComputed(node, fetchName) : node
 
   const idSuffix = flags.taskIds ? `.${flags.trunc ? shortId(id) : id}` : ''
   const padding = ' '.repeat(Math.max(0, subject.padding - slot.length))
