@@ -1,11 +1,12 @@
 import { existsSync } from 'node:fs'
 import { request, type ClientRequest, type IncomingMessage } from 'node:http'
-import { dirname } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import type { ContainerInspectInfo } from 'dockerode'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import { asData } from '#mesh/base/mesh-error.ts'
+import { containsPath } from '#model/formats/posix-path.ts'
 import { inBatches } from '#platform/runtime/batched-pipe.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import type { PathStat } from '#wire/task-session/protocol.ts'
@@ -19,19 +20,33 @@ import { EngineAgent } from './engine-agent.ts'
 const directoryBit = 2 ** 31
 const symlinkBit = 2 ** 27
 
+/** The file systems in memory that every container has, such as the tmpfs at `/dev/shm`. */
+const kernelMounts = ['/dev', '/proc', '/sys']
+
 /** Reads and writes the files of a container as tar archives. The engine keeps every path inside the container. */
 export class DockerFiles implements TaskFiles {
   readonly #containerId: string
   readonly #mounts: ContainerInspectInfo['Mounts']
+  /** Where the task's own tmpfs mounts are. */
+  readonly #tmpfsPaths: readonly string[]
   readonly #client: DockerClient
 
-  constructor({ Id, Mounts }: ContainerInspectInfo, client: DockerClient) {
+  constructor({ Id, Mounts, HostConfig }: ContainerInspectInfo, client: DockerClient) {
     this.#containerId = Id
     this.#mounts = Mounts
+    this.#tmpfsPaths = [
+      ...Mounts.filter(({ Type }) => Type === 'tmpfs').map(({ Destination }) => Destination),
+      ...Object.keys(HostConfig.Tmpfs ?? {}),
+    ]
     this.#client = client
   }
 
   async stat(path: string, signal: AbortSignal): Promise<PathStat | null> {
+    await this.#requireOnDisk(path, signal)
+    return this.#stat(path, signal)
+  }
+
+  async #stat(path: string, signal: AbortSignal): Promise<PathStat | null> {
     const response = await responseTo(await this.#open('HEAD', path, signal))
     if (response.statusCode === 404) return null
     const header = (await accepted(response)).resume().headers['x-docker-container-path-stat']
@@ -42,6 +57,7 @@ export class DockerFiles implements TaskFiles {
   }
 
   async read(path: string, signal: AbortSignal): Promise<Readable> {
+    await this.#requireOnDisk(path, signal)
     return accepted(await responseTo(await this.#open('GET', path, signal)))
   }
 
@@ -52,11 +68,40 @@ export class DockerFiles implements TaskFiles {
       throw engineFault('engine/refused', 'the container is paused')
     }
 
+    await this.#requireOnDisk(folder, signal)
     const upload = await this.#open('PUT', folder, signal)
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       archive.pipe(inBatches(upload.once('response', resolve).on('error', reject)))
     })
     await text(await accepted(response))
+  }
+
+  /** Refuses a path in memory. The engine would use the folder that the mount hides, and report success. */
+  async #requireOnDisk(path: string, signal: AbortSignal): Promise<void> {
+    const paths = [path]
+    // Each folder costs a request to the engine.
+    if (this.#tmpfsPaths.length > 0) paths.push(await this.#resolveFolders(path, signal))
+
+    const inMemory = [...this.#tmpfsPaths, ...kernelMounts]
+    const innermost = [...inMemory, ...this.#mounts.map(({ Destination }) => Destination)]
+      .toSorted((left, right) => right.length - left.length)
+      .find((mount) => paths.some((each) => containsPath(mount, each)))
+    if (innermost === undefined || !inMemory.includes(innermost)) return
+    throw engineFault(
+      'engine/refused',
+      `the engine cannot copy in ${innermost}, which is a tmpfs or the like; use \`meshctl exec -i\` with tar`,
+    )
+  }
+
+  /** Follows the links among the folders that lead to a path, such as `/var/run` to `/run`. */
+  async #resolveFolders(path: string, signal: AbortSignal): Promise<string> {
+    let folder = '/'
+    for (const name of dirname(path).split('/').filter(Boolean)) {
+      folder = join(folder, name)
+      const found = await this.#stat(folder, signal)
+      if (found?.Type === 'link') folder = found.LinkTarget
+    }
+    return join(folder, basename(path))
   }
 
   async #open(method: string, path: string, signal: AbortSignal): Promise<ClientRequest> {
