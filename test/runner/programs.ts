@@ -11,7 +11,7 @@ import which from 'which'
  */
 export const basicPrograms: readonly string[] = [
   ...['cat', 'cp', 'dirname', 'du', 'echo', 'env', 'mv', 'printenv', 'printf', 'readlink'],
-  ...['head', 'sha256sum', 'sleep', 'timeout', 'true', 'cmp', 'prlimit', 'sh', 'tar'],
+  ...['head', 'mkfifo', 'sha256sum', 'sleep', 'timeout', 'true', 'cmp', 'prlimit', 'sh', 'tar'],
 ]
 
 let folder: string | null = null

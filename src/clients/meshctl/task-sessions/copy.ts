@@ -1,14 +1,15 @@
 // `meshctl cp`: the rules of `docker cp` for what a source and a destination mean.
-import { lstat, realpath, stat } from 'node:fs/promises'
-import { basename, dirname, join, posix } from 'node:path'
+import { lstat, readlink, realpath, stat } from 'node:fs/promises'
+import { basename, dirname, join, posix, resolve } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { quote } from '#mesh/base/mesh-error.ts'
 import { containsPath } from '#model/formats/posix-path.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { PathStat } from '#wire/task-session/protocol.ts'
 import { TaskSession } from '../../api-client/task-session.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { extractFile, extractFolder, pack } from './archives.ts'
+import { extractFile, extractFolder, pack, requireSameKind, type OnSkip } from './archives.ts'
 import { findOrWakeTask, isNotRunning } from './find-task.ts'
 import { prepareOneOff } from './one-off.ts'
 
@@ -19,8 +20,8 @@ interface CopyFlags {
 
 /** One copy between a path in a task and a local path, which is `-` for a tar stream. */
 interface Copy {
-  readonly io: Session['io']
-  readonly session: TaskSession
+  readonly io: Pick<Session['io'], 'input' | 'output' | 'err'>
+  readonly session: Pick<TaskSession, 'task' | 'stat' | 'read' | 'write'>
   readonly remote: string
   readonly local: string
   readonly flags: CopyFlags
@@ -51,7 +52,28 @@ export async function copyFiles(
 
   await using scope = new AsyncDisposableStack()
   const session = await openFiles(cli, remote, scope, to !== undefined)
-  await (from ? download : upload)({ io: cli.io, session, remote: remote.path, local, flags })
+  const copy = { io: cli.io, session, remote: remote.path, local, flags }
+  await runCopy(from ? 'download' : 'upload', copy)
+}
+
+/** Copies what it can, and then fails if it has left anything out. */
+export async function runCopy(direction: 'download' | 'upload', copy: Copy): Promise<void> {
+  const skipped: string[] = []
+  const reasons = new Set<string>()
+  await { download, upload }[direction](copy, (path, reason) => {
+    skipped.push(quote(path))
+    reasons.add(reason)
+  })
+  if (skipped.length === 0) return
+
+  throw new CommandError(exitCodes.error, {
+    what: `copied all but ${skipped.slice(0, 10).join(', ')}${skipped.length > 10 ? ' and more' : ''}`,
+    why: [...reasons].join('; '),
+    hint:
+      direction === 'download'
+        ? 'to get everything, use tar: meshctl cp SERVICE:PATH - | tar -x'
+        : 'to send everything, use tar: tar -c PATH | meshctl cp - SERVICE:FOLDER',
+  })
 }
 
 /** Opens a running task. A service without one still has its data, which a container that never starts reaches. */
@@ -89,7 +111,7 @@ const meansContent = (path: string): boolean => /(?:^|\/)\.{1,2}\/*$|^\/+$/.test
 
 /** Finds a path in the task, and with `followsLink` what a link there points to. */
 async function locate(
-  session: TaskSession,
+  session: Copy['session'],
   path: string,
   followsLink: boolean,
 ): Promise<(PathStat & { readonly path: string }) | null> {
@@ -100,7 +122,20 @@ async function locate(
   return found && { ...found, path: bare }
 }
 
-async function download({ io, session, remote, local, flags }: Copy): Promise<void> {
+/** Returns what a local link points to, even if that does not exist yet. Any other path stays as it is. */
+async function followLink(path: string): Promise<string> {
+  const target = await readlink(path).catch(() => null)
+  if (target === null) return path
+  return realpath(path).catch(async (error: unknown) => {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+    return followLink(resolve(await realpath(dirname(path)), target))
+  })
+}
+
+async function download(
+  { io, session, remote, local, flags }: Copy,
+  onSkip: OnSkip,
+): Promise<void> {
   const namesFolder = remote.endsWith('/') || meansContent(remote)
   const source = await locate(session, remote, flags.followLink === true || namesFolder)
   const isFolder = source?.Type === 'directory'
@@ -112,38 +147,37 @@ async function download({ io, session, remote, local, flags }: Copy): Promise<vo
     return pipeline(archive, io.output('stdout'), { end: false })
   }
 
-  // The name comes from the command line, because a task must not choose it.
   const existing = await stat(local).catch(() => null)
+  if (existing !== null && !existing.isDirectory() && !existing.isFile()) {
+    throw new CommandError(exitCodes.error, {
+      what: `${local} is a device, a FIFO or a socket`,
+      hint: 'to print a file, use tar: meshctl cp SERVICE:PATH - | tar -xO',
+    })
+  }
+
+  // The name comes from the command line, because a task must not choose it.
   const name = meansContent(remote) ? '.' : posix.basename(remote)
-  const path = existing?.isDirectory() ? join(await realpath(local), name) : local
+  const path = existing?.isDirectory() ? join(await realpath(local), name) : await followLink(local)
   const hasParent = (await stat(dirname(path)).catch(() => null))?.isDirectory() === true
   if (!hasParent || (!isFolder && path.endsWith('/'))) {
     throw missing(`there is no folder ${hasParent ? path : dirname(path)}`)
   }
+  requireSameKind(path, isFolder)
 
-  const replaced = await lstat(path).catch(() => null)
-  const fits = isFolder ? replaced?.isDirectory() : replaced?.isFile() || replaced?.isSymbolicLink()
-  if (replaced !== null && !fits) throw refused(`${path} is no ${isFolder ? 'folder' : 'file'}`)
-
-  const keepsOwner = flags.archive === true
-  if (!isFolder) return extractFile(session.read(source.path), path, { keepsOwner })
-  const archive = session.read(`${source.path}/.`)
-  const omitted = await extractFolder(archive, path, { keepsOwner, mode: source.Mode })
-  if (omitted.length === 0) return
-  throw new CommandError(exitCodes.error, {
-    what: `copied all but ${omitted.slice(0, 10).join(', ')}${omitted.length > 10 ? ' and more' : ''}`,
-    why: 'devices, and links that may lead out of the destination, are not created',
-    hint: 'with - as the destination, you get the whole archive',
-  })
+  const options = { keepsOwner: flags.archive === true, onSkip }
+  if (!isFolder) return extractFile(session.read(source.path), path, options)
+  const mode = existing !== null && name === '.' ? null : source.Mode
+  await extractFolder(session.read(`${source.path}/.`), path, { ...options, mode })
 }
 
-async function upload({ io, session, remote, local, flags }: Copy): Promise<void> {
+async function upload(copy: Copy, onSkip: OnSkip): Promise<void> {
+  const { io, session, remote, local, flags } = copy
   const target = await locate(session, remote, true)
   const isInto = target?.Type === 'directory'
   const noFolder = (path: string) => missing(`task ${session.task.Name} has no folder ${path}`)
   if (local === '-') {
     if (!isInto) throw noFolder(remote)
-    return session.write(target.path, io.input())
+    return send(copy, target.path, io.input())
   }
 
   const source = await (flags.followLink || meansContent(local) ? stat : lstat)(local).catch(
@@ -160,11 +194,28 @@ async function upload({ io, session, remote, local, flags }: Copy): Promise<void
   if (folder?.Type !== 'directory') throw noFolder(posix.dirname(path))
 
   const ownName = meansContent(local) ? '.' : basename(local)
+  // The node sees only the folder of an upload, so it is asked whether the copy would land on a tmpfs.
+  if (isInto && source.isDirectory()) await session.stat(posix.join(path, ownName))
+
   const archive = pack(source.isSymbolicLink() ? local : await realpath(local), {
     name: isInto ? ownName : posix.basename(path),
     isFolder: source.isDirectory(),
     keepsOwner: flags.archive === true,
-    onSkip: (message) => io.err(`warning: ${message}\n`),
+    onSkip,
   })
-  await session.write(folder.path, archive)
+  await send(copy, folder.path, archive)
+}
+
+/** Sends an archive. The engine replaces each file in place, so a failure can leave a part of one. */
+async function send(
+  { io, session }: Copy,
+  folder: string,
+  archive: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  try {
+    await session.write(folder, archive)
+  } catch (error) {
+    io.err(`warning: the upload did not finish, so a file in ${quote(folder)} may be incomplete\n`)
+    throw error
+  }
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, readlinkSync } from 'node:fs'
-import { linkSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { linkSync, lstatSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -9,7 +9,7 @@ import { test, type TestContext } from 'node:test'
 import { pack as packEntries, type Header } from 'tar-stream'
 import { extractFile, extractFolder, pack } from '#clients/meshctl/task-sessions/archives.ts'
 
-const options = { keepsOwner: false, mode: 0o755 }
+const options = { keepsOwner: false, mode: 0o755, onSkip: assert.fail }
 
 function makeFolder(context: TestContext): string {
   const dir = mkdtempSync(join(tmpdir(), 'archives-'))
@@ -36,8 +36,9 @@ test('no entry of an archive leaves the destination', async (context) => {
     { name: 'root/own' },
     { name: 'program', mode: 0o4755 },
   )
-  const omitted = await extractFolder(Readable.from([archive]), join(dir, 'to'), options)
-  assert.equal(omitted.length, 4)
+  const onSkip = context.mock.fn()
+  await extractFolder(Readable.from([archive]), join(dir, 'to'), { ...options, onSkip })
+  assert.equal(onSkip.mock.callCount(), 4)
   assert.deepEqual(
     [readdirSync(dir), readFileSync(join(dir, 'own'), 'utf8')],
     [['own', 'to'], 'mine'],
@@ -70,7 +71,47 @@ test('a folder is packed under another name, with its links', async (context) =>
     keepsOwner: false,
     onSkip: assert.fail,
   })
-  assert.deepEqual(await extractFolder(archive, to, options), [])
+  await extractFolder(archive, to, options)
   assert.equal(readlinkSync(join(to, 'new/@sub/link')), '../own')
   assert.equal(statSync(join(to, 'new/same')).nlink, 2)
+})
+
+test('a link to a link is created, also by a second copy, unless it leads outside', async (context) => {
+  const dir = makeFolder(context)
+  const to = makeFolder(context)
+  symlinkSync(dir, join(to, 'local'))
+  const archive = await archiveOf(
+    { name: 'libx.so.1.2' },
+    { name: 'libx.so.1', type: 'symlink', linkname: 'libx.so.1.2' },
+    { name: 'libx.so', type: 'symlink', linkname: 'libx.so.1' },
+    { name: 'outside', type: 'symlink', linkname: 'local/own' },
+  )
+  for (let run = 0; run < 2; run++) {
+    const skipped: string[] = []
+    const onSkip = (path: string) => void skipped.push(path)
+    await extractFolder(Readable.from([archive]), to, { ...options, onSkip })
+    assert.deepEqual([readlinkSync(join(to, 'libx.so')), skipped], ['libx.so.1', ['outside']])
+  }
+})
+
+test('modes are kept whatever the umask and the former file are', async (context) => {
+  const to = makeFolder(context)
+  const umask = process.umask(0o027)
+  context.after(() => process.umask(umask))
+  const archive = await archiveOf(
+    { name: 'own', mode: 0o666 },
+    { name: './', type: 'directory', mode: 0o1777 },
+    { name: 'shared', type: 'directory', mode: 0o2775 },
+    { name: 'shared/file', mode: 0o664 },
+    { name: 'fixed', type: 'directory', mode: 0o555 },
+  )
+  const modeOf = (path: string) => (lstatSync(join(to, path)).mode & 0o7777).toString(8)
+
+  await extractFolder(Readable.from([archive]), to, { ...options, mode: null })
+  await extractFile(Readable.from([archive]), join(to, 'single'), options)
+  const paths = ['.', 'own', 'shared', 'shared/file', 'fixed', 'single']
+  assert.deepEqual(paths.map(modeOf), ['700', '666', '2775', '664', '555', '666'])
+
+  await extractFolder(Readable.from([archive]), to, options)
+  assert.deepEqual([modeOf('.'), process.umask(umask)], ['1777', 0o027])
 })
