@@ -184,6 +184,32 @@ export const execScenarios: readonly Scenario[] = [
     },
   },
   {
+    name: 'cp keeps modes and links to links, and refuses a tmpfs',
+    only: 'docker',
+    async run(fixture) {
+      const [first] = fixture.machines
+      const mount = ['--mount', 'type=tmpfs,target=/memory']
+      await createService(fixture, 'copied', mount, ['busybox', 'httpd', '-f'])
+      await waitForSingleTask(fixture, 'copied')
+      const script =
+        'mkdir -m 2775 /lib2; cd /lib2; echo text >a; chmod 666 a; ln -s a b; ln -s b c'
+      await ok(first, 'exec', 'copied', 'sh', '-c', script)
+
+      const folder = join(fixture.dir, 'lib2')
+      await ok(first, 'cp', 'copied:/lib2', folder)
+      const modes = [folder, join(folder, 'c')].map((path) => statSync(path).mode & 0o7777)
+      assert.deepEqual(modes, [0o2775, 0o666])
+      await ok(first, 'cp', folder, 'copied:/tmp')
+
+      for (const path of ['copied:/memory', 'copied:/dev/shm']) {
+        const { code, err } = await meshctl(socketOf(fixture), ['cp', folder, path])
+        assert.equal(code, 1)
+        assert.match(err, /tmpfs.*meshctl exec -i.* with tar/)
+      }
+      await removeAndWait(fixture, 'copied')
+    },
+  },
+  {
     name: "run, cp and the log of the first crash reach a worker's service that keeps crashing",
     only: 'docker',
     async run(fixture) {
