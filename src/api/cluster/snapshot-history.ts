@@ -7,6 +7,7 @@ import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { EncryptedFile } from '#mesh/storage/encrypted-file.ts'
 import { typedBody } from '#model/catalog-object.ts'
+import { servicesOf } from '#model/service.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { restoredKinds } from './restore-plan.ts'
 import { encodeSnapshot, takeSnapshot } from './snapshot-file.ts'
@@ -162,7 +163,7 @@ export class SnapshotHistory implements AsyncDisposable {
     const takenAtMs = Math.floor(clock.nowMs())
     const snapshot = takeSnapshot(catalog, { clusterId: node.clusterId, takenAtMs }, version)
     const index = snapshot.index
-    const services = catalog.list('service').length
+    const services = servicesOf(catalog).length
     const chunks = await encodeSnapshot(snapshot)
     const bytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
     work.bytes = bytes

@@ -5,6 +5,8 @@ import type { ClusterSummary, WatchEvent } from '#model/cluster/watch.ts'
 import { rowOf } from '#model/kinds.ts'
 import { networksOf } from '#model/network.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
+import { serviceView } from '#model/service.ts'
+import { taskView } from '#model/task.ts'
 import { summarizeNetwork, summarizeNode, summarizeService, summarizeTask } from './summaries.ts'
 import { trafficKind } from '#model/traffic/state.ts'
 
@@ -34,7 +36,7 @@ interface Candidates {
   hasNetworks: boolean
 }
 
-/** Remembers what one client of `GET /mesh/watch` has received, and computes its next event. */
+/** Remembers what one client of `GET /mesh/watch` has received, and computes its next event. It omits one-offs. */
 export class WatchCursor {
   /** Id → the JSON that was sent, for all objects but tasks. */
   readonly #sent = new Map<string, string>()
@@ -94,7 +96,7 @@ export class WatchCursor {
 
     for (const id of tasks) {
       const object = catalog.get('task', id)
-      if (object === undefined) continue
+      if (object === undefined || taskView(object).body.OneOff) continue
       const task = summarizeTask(object, view)
       this.#serviceOfTask.set(id, task.ServiceID)
       services.add(task.ServiceID)
@@ -110,7 +112,7 @@ export class WatchCursor {
 
     for (const id of services) {
       const object = catalog.get('service', id)
-      if (object === undefined) continue
+      if (object === undefined || serviceView(object).body.OneOff) continue
       const steps = summarizeService(object, view)
       let step = steps.next()
       for (; step.done !== true; step = steps.next()) yield ['Services', null]

@@ -2,10 +2,12 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { test } from 'node:test'
+import { draftOneOff } from '#api/task-sessions/create-one-off.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { Revision } from '#mesh/base/revision.ts'
 import type { MemberState } from '#mesh/membership/types.ts'
 import type { ObservedKey } from '#model/observed.ts'
+import { oneOffsOf, serviceByName } from '#model/service.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { nextEvent, readWatch } from '#test/support/dashboard-session.ts'
@@ -168,4 +170,27 @@ test('ends when the node is demoted, and does no work after a client has left', 
   server.mesh.role = 'worker'
   assert.equal((await Array.fromAsync(stream))[0]?.name, 'snapshot')
   assert.equal((await server.call('GET', '/mesh/watch')).status, 503)
+})
+
+test('sends neither a one-off nor its task', async () => {
+  await using server = await startWatchedApi()
+  await server.call('POST', '/services/create', webSpec)
+  const stream = await server.watch()
+  await nextEvent(stream)
+
+  const view = server.mesh.view()
+  const web = serviceByName(view.catalog, 'web') ?? assert.fail()
+  const draft = draftOneOff({ view, nowMs: Date.now() }, web, { Cmd: ['sh'] }, 'a'.repeat(25))
+  server.mesh.apply(draft.changes)
+  const [{ id, body } = assert.fail()] = oneOffsOf(server.mesh.view().catalog, web.id)
+  server.mesh.putTask('t'.repeat(25), id, { OneOff: body.OneOff ?? assert.fail() })
+  await server.scale(2)
+
+  for (const { data } of [await nextEvent(stream), await nextEvent(await server.watch())]) {
+    assert.deepEqual(
+      data.Services?.map(({ Name }) => Name),
+      ['web'],
+    )
+    assert.ok(data.Tasks?.every(({ ServiceID }) => ServiceID === web.id))
+  }
 })
