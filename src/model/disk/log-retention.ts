@@ -8,13 +8,14 @@ export interface KeptLog {
   readonly specVersion: number
   /** `first` is a failure that begins a series. It is the last to make room for other logs. */
   readonly outcome: 'stopped' | 'failed' | 'first'
-  /** When the task ended, and later when it was removed. */
+  readonly endedAtMs: number
+  /** When the log was copied, and later when its task was removed. Its age counts from then. */
   readonly atMs: number
   readonly bytes: number
 }
 
 /** A task whose container has run and has ended. */
-export interface EndedTask extends Pick<KeptLog, 'taskId' | 'serviceId' | 'slot' | 'specVersion'> {
+export interface EndedTask extends Omit<KeptLog, 'outcome' | 'atMs' | 'bytes'> {
   /** Whether it ended by itself although it should have gone on. */
   readonly hasFailed: boolean
 }
@@ -43,15 +44,14 @@ const seriesGapMs = 3_600_000
 /** Whether the failure of a task is the first of a series, such as a crash loop. */
 export const isFirstFailure = (
   logs: readonly KeptLog[],
-  { serviceId, specVersion }: Pick<KeptLog, 'serviceId' | 'specVersion'>,
-  nowMs: number,
+  { serviceId, specVersion, endedAtMs }: Omit<EndedTask, 'hasFailed'>,
 ): boolean =>
   !logs.some(
     (log) =>
       log.serviceId === serviceId &&
       log.specVersion === specVersion &&
       log.outcome !== 'stopped' &&
-      nowMs - log.atMs < seriesGapMs,
+      Math.abs(endedAtMs - log.endedAtMs) < seriesGapMs,
   )
 
 /** Lists the logs that are too old, or beyond the limit of their service or of the node. */
@@ -68,6 +68,6 @@ function fitInto(logs: readonly KeptLog[], limit: LogLimit): KeptLog[] {
   const rank = ({ outcome }: KeptLog): number => (outcome === 'first' ? 0 : 1)
   let bytes = 0
   return logs
-    .toSorted((left, right) => rank(left) - rank(right) || right.atMs - left.atMs)
+    .toSorted((left, right) => rank(left) - rank(right) || right.endedAtMs - left.endedAtMs)
     .filter((log, index) => (bytes += log.bytes) <= limit.bytes && index < limit.logs)
 }

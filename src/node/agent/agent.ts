@@ -395,7 +395,8 @@ export class Agent {
       this.#gate.forgetOrphan(taskId)
       this.#checkData(({ isWaiting }) => isWaiting)
       if (replica) {
-        await this.#deps.keepLog?.({ ...replica, taskId, specVersion: 0, hasFailed: false })
+        const end = { endedAtMs: this.#deps.clock.nowMs(), hasFailed: false }
+        await this.#deps.keepLog?.({ ...replica, ...end, taskId, specVersion: 0 })
       }
       await engine.remove(id)
     })

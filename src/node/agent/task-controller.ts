@@ -10,7 +10,7 @@ import type {
 } from '../containers/container-engine.ts'
 import type { Mount } from '#model/container-spec.ts'
 import type { BaselineRequest, DesiredState, ProbeRequest } from '#model/docker.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import type { TaskRecord } from '#model/observed.ts'
@@ -803,7 +803,10 @@ export class TaskController {
     const { id: taskId, serviceId, slot, specVersion, body } = this.#task
     const state = this.#record?.state ?? this.#latest.state
     const hasFailed = state === 'failed' || (state === 'complete' && !body.JobIteration)
-    await this.#deps.keepLog?.({ taskId, serviceId, slot, specVersion, hasFailed })
+    // After a restart of the daemon, only the catalog knows when the task ended.
+    const storedMs = this.#latest.hasEnded ? parseRfc3339(this.#latest.body.Status.Timestamp) : null
+    const endedAtMs = storedMs ?? this.#deps.clock.nowMs()
+    await this.#deps.keepLog?.({ taskId, serviceId, slot, specVersion, endedAtMs, hasFailed })
   }
 
   async #remove(containerId: string): Promise<void> {

@@ -1,5 +1,5 @@
-// Keeps the end of each ended task's log as a file, `SERVICE/TASK.SLOT.VERSION.OUTCOME.log`, in the format in
-// which the engine sends logs. The folder has the service's id, so a later service of the same name gets none.
+// Keeps the end of each ended task's log as a file, `SERVICE/TASK.SLOT.VERSION.ENDED.OUTCOME.log`, in the format
+// in which the engine sends logs. The folder has the service's id, so a later service of the same name gets none.
 import { mkdir, readdir, readFile, rm, rmdir, stat, utimes, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -24,7 +24,7 @@ interface KeptLogsDeps extends DriverDeps {
   readonly engine: Pick<ContainerEngine, 'logs'>
 }
 
-const pathPattern = /^(\w+)\/(\w+)\.(\d+)\.(\d+)\.(stopped|failed|first)\.log$/
+const pathPattern = /^(\w+)\/(\w+)\.(\d+)\.(\d+)\.(\d+)\.(stopped|failed|first)\.log$/
 /** Longest wait for the engine's log. The removal of the container waits meanwhile. */
 const readTimeoutMs = 10_000
 const sweepPeriodMs = 3_600_000
@@ -88,12 +88,12 @@ export class KeptLogs implements AsyncDisposable {
     return lines.slice(Math.max(0, lines.length - (tail ?? Infinity)))
   }
 
-  /** Lists the copies of a service's logs, the newest first. */
+  /** Lists the copies of a service's logs, from the task that ended last. */
   async list(serviceId: string): Promise<KeptLog[]> {
     await this.#loaded
     return [...this.#logs.values()]
       .filter((log) => log.serviceId === serviceId)
-      .sort((left, right) => right.atMs - left.atMs)
+      .sort((left, right) => right.endedAtMs - left.endedAtMs)
   }
 
   /** Deletes all copies, because the node leaves its cluster. */
@@ -119,7 +119,7 @@ export class KeptLogs implements AsyncDisposable {
 
     await this.#change(async () => {
       const atMs = this.#deps.clock.nowMs()
-      const failure = isFirstFailure([...this.#logs.values()], task, atMs) ? 'first' : 'failed'
+      const failure = isFirstFailure([...this.#logs.values()], task) ? 'first' : 'failed'
       const outcome = hasFailed ? failure : 'stopped'
       const log: KeptLog = { ...task, outcome, atMs, bytes: content.length }
       await mkdir(dirname(this.#pathOf(log)), { recursive: true, mode: 0o700 })
@@ -160,11 +160,12 @@ export class KeptLogs implements AsyncDisposable {
   async #load(): Promise<void> {
     await mkdir(this.#root, { recursive: true, mode: 0o700 })
     for (const path of await readdir(this.#root, { recursive: true })) {
-      const [, serviceId, taskId, slot, version, outcome] = pathPattern.exec(path) ?? []
+      const [, serviceId, taskId, slot, version, ended, outcome] = pathPattern.exec(path) ?? []
       if (serviceId === undefined || taskId === undefined) continue
       const { mtimeMs: atMs, size: bytes } = await stat(join(this.#root, path))
       const task = { serviceId, taskId, slot: Number(slot), specVersion: Number(version) }
-      this.#logs.set(taskId, { ...task, outcome: outcome as KeptLog['outcome'], atMs, bytes })
+      const times = { endedAtMs: Number(ended), atMs }
+      this.#logs.set(taskId, { ...task, ...times, outcome: outcome as KeptLog['outcome'], bytes })
     }
     await this.#sweep()
   }
@@ -190,7 +191,8 @@ export class KeptLogs implements AsyncDisposable {
     }
   }
 
-  #pathOf({ serviceId, taskId, slot, specVersion, outcome }: KeptLog): string {
-    return join(this.#root, serviceId, `${taskId}.${slot}.${specVersion}.${outcome}.log`)
+  #pathOf({ serviceId, taskId, slot, specVersion, endedAtMs, outcome }: KeptLog): string {
+    const name = [taskId, slot, specVersion, Math.round(endedAtMs), outcome, 'log'].join('.')
+    return join(this.#root, serviceId, name)
   }
 }

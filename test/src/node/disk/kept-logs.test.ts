@@ -42,6 +42,7 @@ async function start(context: TestContext) {
       serviceId: 's1',
       slot: 1,
       specVersion: 1,
+      endedAtMs: clock.nowMs(),
       hasFailed: true,
       ...fields,
     })
@@ -84,6 +85,21 @@ test('a crash loop displaces neither its first failure nor that of an earlier ve
   assert.equal((await readdir(join(dataDir, 'task-logs/s1'))).length, keptLogLimits.service.logs)
 })
 
+test('an old failure that is renewed or copied again does not begin a new crash loop', async (context) => {
+  const { clock, open, end } = await start(context)
+  const endedAtMs = clock.nowMs()
+  await end('renewed', ['old'])
+  await clock.run(2 * 3_600_000)
+  await end('renewed', [])
+  await end('copied', ['old'], { endedAtMs: endedAtMs + 1 })
+  await end('cause', ['the cause'])
+  await end('next', ['lock'])
+
+  await using kept = open()
+  const outcomes = (await kept.list('s1')).map(({ taskId, outcome }) => `${taskId} ${outcome}`)
+  assert.deepEqual(outcomes, ['next failed', 'cause first', 'copied failed', 'renewed first'])
+})
+
 test('a log goes seven days after the removal of its task', async (context) => {
   const { dataDir, clock, kept, end } = await start(context)
   const dayMs = 24 * 3_600_000
@@ -100,7 +116,7 @@ test('many services stay within the limit of the node', () => {
   const logs = Array.from({ length: 600 }, (_, index): KeptLog => {
     const task = { taskId: `t${index}`, serviceId: `s${index}`, slot: 1, specVersion: 1 }
     const outcome = index === 0 ? 'first' : 'failed'
-    return { ...task, outcome, atMs: index, bytes: keptLogLimits.task.bytes }
+    return { ...task, outcome, endedAtMs: index, atMs: index, bytes: keptLogLimits.task.bytes }
   })
   assert.deepEqual(findSurplusLogs(logs, 600), logs.slice(1, 89))
 })
@@ -128,4 +144,19 @@ test('the agent keeps a log when its task ends, and before it removes the contai
   await fixture.withdraw('t1')
   assert.deepEqual(containerCounts, [1, 1])
   assert.deepEqual(await fixture.engine.list(), [])
+})
+
+test('the agent takes the end of a task from the catalog once it is there', async () => {
+  let lastEndMs = 0
+  const fixture = new AgentFixture(undefined, {
+    keepLog: async ({ endedAtMs }) => void (lastEndMs = endedAtMs),
+  })
+  const stopped = { IngressPorts: [], DesiredState: 'shutdown' } as const
+  await fixture.start()
+  await fixture.assign('t1', { IngressPorts: [] })
+  await fixture.assign('t1', stopped)
+  const Status = { State: 'shutdown', Message: '', Timestamp: '2001-01-01T00:00:00Z' } as const
+  await fixture.assign('t1', { ...stopped, Status })
+  await fixture.withdraw('t1')
+  assert.equal(lastEndMs, Date.parse(Status.Timestamp))
 })
