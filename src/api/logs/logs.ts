@@ -1,4 +1,5 @@
 // Handlers for service and task logs, which merge the output of tasks on all nodes.
+import { Readable } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
@@ -14,15 +15,15 @@ import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, type RequestContext } from '../server/request-context.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
-import type { LocatedTask } from '../services/removed-task.ts'
-import { findTask } from '../services/tasks.ts'
+import { recallRemovedTasks, type LocatedTask } from '../services/removed-task.ts'
+import { findTask, findTaskWithLog } from '../services/tasks.ts'
 import { LocalLog } from './local-log.ts'
 import { LogMerge } from './log-merge.ts'
 import { parseLogQuery } from './log-query.ts'
-import type { TaskLine } from './log-source.ts'
+import { createNote, type TaskLine } from './log-source.ts'
 import { maxTasksPerRequest } from './node-logs.ts'
 import { RemoteLog } from './remote-log.ts'
-import { findRemovedTasks } from './removed-tasks.ts'
+import { findRemovedTasks, type RemovedTasks } from './removed-tasks.ts'
 
 /**
  * The time that a line waits for older ones. It exceeds the window that each node applies itself.
@@ -46,12 +47,18 @@ export const serviceLogs: ApiHandler<'GET /services/{}/logs'> = async (context, 
   })
 }
 
+/** `GET /tasks/{id}/logs`. The task may be a removed one that the log of its service has named. */
 export const taskLogs: ApiHandler<'GET /tasks/{}/logs'> = async (context, request) => {
   const query = parseLogQuery(request.query)
   const view = await context.requestedView(request)
-  const { id, body } = findTask(view, request.reference, visibleTo(view.catalog, request.caller))
+  const isVisible = visibleTo(view.catalog, request.caller)
+  // The variables of a removed task are not known, so they cannot be masked.
+  const { id, body } = queryFlag(request.query, 'masked')
+    ? findTask(view, request.reference, isVisible)
+    : findTaskWithLog(context, view, request.reference, isVisible)
   await streamLogs(context, request, {
     query,
+    removed: { tasks: recallRemovedTasks(context, id), notes: [] },
     isRaw: hasTerminal(body.Spec),
     mask: requestedMask(view, request, body.Spec),
     tasks: ({ catalog }) => [taskById(catalog, id) ?? []].flat(),
@@ -80,7 +87,7 @@ interface LogSelection {
    */
   readonly isRaw: boolean
   readonly mask?: OutputMask | undefined
-  readonly removed?: readonly LocatedTask[]
+  readonly removed: RemovedTasks
   readonly tasks: (view: ClusterView) => readonly TaskView[]
   /** Whether more tasks can still appear. */
   readonly isActive: (view: ClusterView) => boolean
@@ -122,6 +129,7 @@ class LogReader {
   readonly #merge: LogMerge
   /** The `com.docker.swarm.*` details of each task that is being read, by task id. */
   readonly #taskDetails = new Map<string, string>()
+  readonly #remoteNodes = new Set<NodeId>()
 
   constructor(deps: ApiDeps, selection: LogSelection, signal: AbortSignal) {
     this.#deps = deps
@@ -131,9 +139,10 @@ class LogReader {
   }
 
   async *lines(): AsyncGenerator<TaskLine> {
-    const { query } = this.#selection
+    const { query, removed } = this.#selection
     this.#addNewTasks(query)
-    this.#addTasks(this.#selection.removed ?? [], { ...query, follow: false })
+    this.#addTasks(removed.tasks, { ...query, follow: false })
+    this.#addNotes(removed.notes)
     if (!query.follow) this.#merge.complete()
     const end = query.follow ? this.#watch() : () => {}
     try {
@@ -173,6 +182,15 @@ class LogReader {
     return end
   }
 
+  /** Adds the notes about nodes that are not read. A `RemoteLog` reports its own node. */
+  #addNotes(notes: RemovedTasks['notes']): void {
+    for (const { task, text } of notes) {
+      if (this.#remoteNodes.has(task.node)) continue
+      this.#taskDetails.set(task.id, formatDetails(task))
+      this.#merge.add(Readable.from([createNote(task.id, text, this.#deps.clock.nowMs())]))
+    }
+  }
+
   #addNewTasks(query: LogQuery): void {
     const view = this.#deps.view()
     const started = this.#selection.tasks(view).flatMap((task) => {
@@ -201,6 +219,7 @@ class LogReader {
       }
       return
     }
+    this.#remoteNodes.add(node)
     const name = nodeById(deps.view().catalog, node)?.name ?? node
     for (let at = 0; at < tasks.length; at += maxTasksPerRequest) {
       const batch = tasks.slice(at, at + maxTasksPerRequest)

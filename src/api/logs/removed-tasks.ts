@@ -1,6 +1,6 @@
 // Finds the tasks that have left the catalog, and whose logs their nodes still keep.
 import * as z from 'zod'
-import { isId } from '#mesh/base/ids.ts'
+import { generateId, isId, nodeId } from '#mesh/base/ids.ts'
 import type { LogQuery } from '#model/container-status.ts'
 import { keptLogLimits } from '#model/disk/log-retention.ts'
 import type { RemovedTask } from '#model/responses/extensions.ts'
@@ -23,16 +23,22 @@ export const reportRemovedTasks: ApiHandler<'GET /mesh/logs/removed'> = async (
   sendJson(request, 200, await listOwn(deps, query.get('service') ?? '', parseLogQuery(query)))
 }
 
-/** Lists this node's removed tasks that have lines for `query`. With `tail`, they count as one task. */
+/**
+ * Lists this node's removed tasks that have lines for `query`. With `tail`, they count as one task,
+ * except for the failure that began the latest crash loop.
+ */
 async function listOwn(
   { keptLogs, view }: ApiDeps,
   serviceId: string,
   query: LogQuery,
 ): Promise<RemovedTask[]> {
+  const logs = await keptLogs.list(serviceId)
+  const firstFailure = logs.find(({ outcome }) => outcome === 'first')
+
   const tasks: RemovedTask[] = []
   let missingLines = query.tail ?? Infinity
-  for (const { taskId, slot } of await keptLogs.list(serviceId)) {
-    if (missingLines <= 0) break
+  for (const { taskId, slot } of logs) {
+    if (missingLines <= 0 && taskId !== firstFailure?.taskId) continue
     if (view().catalog.get('task', taskId) !== undefined) continue
     tasks.push({ ID: taskId, Slot: slot })
     if (query.tail !== null) missingLines -= (await keptLogs.readCopy(taskId, query)).length
@@ -40,16 +46,23 @@ async function listOwn(
   return tasks
 }
 
-/** Asks all nodes for the removed tasks of a service. A node that is down, or too old, has none. */
+/** The removed tasks of a service, as far as the nodes have reported them. */
+export interface RemovedTasks {
+  readonly tasks: readonly LocatedTask[]
+  /** A note for each node that gave no report. Its task is made up, because clients inspect the task of each line. */
+  readonly notes: readonly { readonly task: LocatedTask; readonly text: string }[]
+}
+
+/** Asks all nodes for the removed tasks of a service. */
 export async function findRemovedTasks(
   context: ApiContext,
   serviceId: string,
   query: LogQuery,
-): Promise<LocatedTask[]> {
-  if (query.tail === 0) return []
+): Promise<RemovedTasks> {
+  if (query.tail === 0) return { tasks: [], notes: [] }
   const { deps } = context
   const parameters = new URLSearchParams([['service', serviceId], ...formatLogQuery(query)])
-  const { reports } = await deps.fanOut.collect({
+  const { reports, missing } = await deps.fanOut.collect({
     path: `/mesh/logs/removed?${parameters.toString()}`,
     schema: reportSchema,
     local: () => listOwn(deps, serviceId, query),
@@ -62,6 +75,10 @@ export async function findRemovedTasks(
       .filter(({ ID }) => isId(ID) && catalog.get('task', ID) === undefined)
       .map(({ ID: id, Slot: slot }) => ({ id, serviceId, slot, node })),
   )
-  for (const task of tasks) rememberRemovedTask(context, task)
-  return tasks
+  const notes = missing.map(({ NodeID, Name, Error: why }) => ({
+    task: { id: generateId(deps.random), serviceId, slot: 0, node: nodeId(NodeID) },
+    text: `node ${Name} ${why}; any logs that it keeps of removed tasks are missing`,
+  }))
+  for (const task of [...tasks, ...notes.map((it) => it.task)]) rememberRemovedTask(context, task)
+  return { tasks, notes }
 }

@@ -1,6 +1,6 @@
-// Lets `GET /tasks/{id}` answer for a task of which only the log is left.
+// Lets `GET /tasks/{id}` and its log answer for a task of which only the log is left.
 import QuickLRU from 'quick-lru'
-import type { NodeId } from '#mesh/base/ids.ts'
+import { isId, type NodeId } from '#mesh/base/ids.ts'
 import type { Task } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { serviceById } from '#model/service.ts'
@@ -26,18 +26,24 @@ const recentlyRead = memoize(
 export const rememberRemovedTask = (context: ApiContext, task: LocatedTask): void =>
   void recentlyRead(context).set(task.id, task)
 
+/** Returns the removed tasks whose logs were just read, and whose ids start with `reference`. */
+export function recallRemovedTasks(context: ApiContext, reference: string): LocatedTask[] {
+  const tasks = recentlyRead(context)
+  if (isId(reference)) return [tasks.get(reference) ?? []].flat()
+  return [...tasks.values()].filter(({ id }) => reference !== '' && id.startsWith(reference))
+}
+
 /**
  * Describes a removed task whose log was just read. Clients inspect each task of a log for its name, and
  * Docker's CLI ends if that fails.
  */
 export function describeRemovedTask(
   context: ApiContext,
-  id: string,
+  task: LocatedTask,
   isVisible: Visibility,
 ): Stored<Task> | undefined {
-  const task = recentlyRead(context).get(id)
-  const service = task && serviceById(context.localView().catalog, task.serviceId)
-  if (!task || !service || !isVisible({ kind: 'service', id: service.id })) return undefined
+  const service = serviceById(context.localView().catalog, task.serviceId)
+  if (!service || !isVisible({ kind: 'service', id: service.id })) return undefined
 
   const body: Task = {
     ServiceID: service.id,
@@ -51,5 +57,5 @@ export function describeRemovedTask(
     SpecVersion: { Index: 0 },
     Generation: 0,
   }
-  return { kind: 'task', id, claims: [], version: 0, createdAtMs: 0, updatedAtMs: 0, body }
+  return { kind: 'task', id: task.id, claims: [], version: 0, createdAtMs: 0, updatedAtMs: 0, body }
 }

@@ -12,8 +12,8 @@ import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import { findNode } from '../cluster/nodes.ts'
-import type { ApiHandler } from '../server/api-context.ts'
-import { hasStatus } from '../server/api-error.ts'
+import type { ApiContext, ApiHandler } from '../server/api-context.ts'
+import { ambiguous, hasStatus } from '../server/api-error.ts'
 import {
   matchesChoiceFilter,
   matchesFilter,
@@ -32,7 +32,7 @@ import {
 import { sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
 import { renderTask } from './render-service.ts'
-import { describeRemovedTask } from './removed-task.ts'
+import { describeRemovedTask, recallRemovedTasks } from './removed-task.ts'
 
 const filterKeys = [
   'id',
@@ -83,12 +83,35 @@ function candidatesOf(filters: Filters, { catalog }: ClusterView): readonly Stor
 
 export const inspectTask: ApiHandler<'GET /tasks/{}'> = async (context, request) => {
   const view = await context.linearizableView()
-  const { reference } = request
   const isVisible = visibleTo(view.catalog, request.caller)
-  const isStored = view.catalog.get('task', reference) !== undefined
-  const removed = isStored ? undefined : describeRemovedTask(context, reference, isVisible)
-  const task = removed ?? findTask(view, reference, isVisible)
+  const task = findTaskWithLog(context, view, request.reference, isVisible)
   sendJson(request, 200, renderTask(task, view))
+}
+
+/**
+ * Resolves a task as `findTask` does, or the id or id prefix of a removed task whose log was just read.
+ *
+ * @throws ApiError 404 if no task matches, or 400 if several do.
+ */
+export function findTaskWithLog(
+  context: ApiContext,
+  view: ClusterView,
+  reference: string,
+  isVisible: Visibility,
+): Stored<Task> {
+  const removed = recallRemovedTasks(context, reference)
+    .filter(({ id }) => view.catalog.get('task', id) === undefined)
+    .flatMap((task) => describeRemovedTask(context, task, isVisible) ?? [])
+  const [first] = removed
+  if (first?.id === reference) return first
+
+  try {
+    return findTask(view, reference, isVisible)
+  } catch (error) {
+    if (first === undefined || !hasStatus(error, 404)) throw error
+    if (removed.length > 1) throw ambiguous('task', reference, removed.length)
+    return first
+  }
 }
 
 /**

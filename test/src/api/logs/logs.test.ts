@@ -311,13 +311,22 @@ test('meshctl ends a line without a newline, and the tasks of a removed node are
   assert.equal(err, '')
 })
 
+/** Gives n2 the copy of a log, which is older than its other copies. */
+function keepCopy(
+  { api, logs }: LogCluster,
+  taskId: string,
+  outcome: KeptLog['outcome'] = 'failed',
+): void {
+  const serviceId = api.mesh.view().catalog.list('service')[0]?.id ?? ''
+  const times = { endedAtMs: 0, atMs: 0 }
+  logs.removed.push({ taskId, serviceId, slot: 2, specVersion: 1, outcome, ...times, bytes: 1 })
+}
+
 test("a service's log has its removed tasks, which a later service of that name does not get", async () => {
   await using cluster = await startCluster()
   const { api, logs, tasks } = cluster
-  const serviceId = api.mesh.view().catalog.list('service')[0]?.id ?? ''
   const [older = '', newer = ''] = ['a', 'b'].map((letter) => letter.repeat(25))
-  const copy = { serviceId, slot: 2, specVersion: 1, outcome: 'failed', atMs: 0, bytes: 1 } as const
-  logs.removed.push(...[tasks[1] ?? '', newer, older].map((taskId) => ({ ...copy, taskId })))
+  for (const task of [tasks[1] ?? '', newer, older]) keepCopy(cluster, task)
   logs.print(older, line(1, 'the cause'))
   logs.print(newer, line(2, 'a stale lock'))
   logs.print(tasks[1] ?? '', line(3, 'up'))
@@ -333,4 +342,47 @@ test("a service's log has its removed tasks, which a later service of that name 
   await api.call('POST', '/services/create', webSpec)
   assert.equal(await read(), '')
   assert.equal((await api.call('GET', `/tasks/${older}`)).status, 404)
+})
+
+test('a tail includes the first failure of the latest crash loop', async () => {
+  await using cluster = await startCluster()
+  const outcomes = ['failed', 'failed', 'first', 'first'] as const
+  for (const [age, outcome] of outcomes.entries()) {
+    const task = String(age).repeat(25)
+    keepCopy(cluster, task, outcome)
+    cluster.logs.print(task, line(9 - age, 'starting'), line(9 - age, `${outcome} ${age}`))
+  }
+  const stream = await open(cluster, `/services/web/logs?${both}&tail=1`)
+  await stream.ended
+  assert.deepEqual(stream.texts(), ['first 2', 'failed 0', missing])
+})
+
+test("a removed task's log is read by the id that its service's log has printed", async () => {
+  await using cluster = await startCluster()
+  const { api, logs } = cluster
+  const [one = '', two = ''] = ['a', 'b'].map((letter) => `zzzzzz${letter.repeat(19)}`)
+  for (const task of [one, two]) keepCopy(cluster, task)
+  logs.print(one, line(1, 'the cause'))
+  logs.print(two, line(2, 'a stale lock'))
+  const read = (...words: string[]) => meshctl(api.socketPath, ['service', 'logs', ...words])
+
+  const [printed = '', shortId = ''] = /^web\.2\.(\w+)@.*\n/.exec((await read('web')).out) ?? []
+  assert.match(printed, /the cause/)
+  assert.equal((await read(shortId)).out, printed)
+  assert.equal((await read('--follow', one)).out, printed)
+  assert.match((await read('zzzzzz')).err, /ambiguous/)
+  assert.equal((await api.call('GET', `/tasks/${one}/logs?${both}&masked=1`)).status, 404)
+})
+
+test('the log of a service without tasks names a node that cannot be asked', async () => {
+  await using cluster = await startCluster()
+  const { api } = cluster
+  const spec = { ...webSpec, Name: 'off', EndpointSpec: {}, Mode: { Replicated: { Replicas: 0 } } }
+  await api.call('POST', '/services/create', spec)
+  const { out, err } = await meshctl(api.socketPath, ['service', 'logs', 'off'])
+  assert.equal(out, '')
+  assert.match(
+    err,
+    /^off\.0\.\w+@n3 +\| meshd: node n3 cannot be reached.*removed tasks are missing\n$/,
+  )
 })
