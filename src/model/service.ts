@@ -19,7 +19,7 @@ import { isSameHostPort } from './labels/container-options.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
 import { stoppedLabel } from './labels/service-labels.ts'
 import { addressClaims } from './network.ts'
-import { modeView, type ModeView } from './service-mode.ts'
+import { isScaledToZero, modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 import { effectiveSpecOf, losesDefault } from './anonymous-volumes.ts'
 
@@ -235,6 +235,12 @@ export const dataOwnerNameOf = ({ name, body }: ServiceView): string =>
 export function serviceById(catalog: CatalogReader, id: string): ServiceView | undefined {
   const object = catalog.get('service', id)
   return object && serviceView(object)
+}
+
+/** Whether a service is stopped or scaled to zero. A sleeping service is not, because a request wakes it. */
+export function isSwitchedOff(catalog: CatalogReader, serviceId: string): boolean {
+  const mode = serviceById(catalog, serviceId)?.mode
+  return mode !== undefined && isScaledToZero(mode)
 }
 
 /** Looks up a service through its name claim, ignoring case. */

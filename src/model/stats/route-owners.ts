@@ -10,6 +10,8 @@ export interface CountOwner {
   readonly router: string
   /** The id of its backend. A route without a backend counts to the service that declares it. */
   readonly backendId: string
+  /** The ids of all services and containers that may answer. Empty if an outside server may. */
+  readonly memberIds: readonly string[]
 }
 
 /** Returns the routers that get HTTP requests. */
@@ -23,18 +25,22 @@ export const routeOwnersOf: (edge: CompiledEdge) => ReadonlyMap<string, CountOwn
     for (const linked of httpRoutersOf(edge)) {
       const { name: router, target, service } = linked
       const backendId = target.kind === 'forward' ? backendIdOf(target.upstream) : service.id
-      const owner = { router, backendId }
+      const memberIds = target.kind === 'forward' ? memberIdsOf(target.upstream) : [service.id]
+      const owner = { router, backendId, memberIds }
       for (const name of httpRouteNamesOf(linked, edge.settings)) owners.set(name, owner)
     }
 
     // The route to a Swarm's Traefik has no router, and is named like its backend.
     for (const { fallback } of edge.routes.entryPoints) {
       const name = fallback?.cleartext.name
-      if (name !== undefined) owners.set(name, { router: name, backendId: name })
+      if (name !== undefined) owners.set(name, { router: name, backendId: name, memberIds: [] })
     }
     return owners
   },
 )
+
+const memberIdsOf = ({ members, servers = [] }: EdgeUpstream): string[] =>
+  servers.length > 0 ? [] : members.flatMap(({ serviceId, isIdle }) => (isIdle ? [] : serviceId))
 
 /** Names the stand-alone containers or the outside servers of an upstream. Null for a service's. */
 export function describeBackend({

@@ -44,7 +44,10 @@ export type ServingState = 'served' | 'degraded' | 'unanswered' | 'failing'
 /** The numbers of requests in a period, by what their clients got. */
 export interface RequestCounts {
   readonly Requests: number
-  /** The requests with a 5xx response, or with a response that the server broke off. */
+  /**
+   * The requests with a 5xx response, or with a response that the server broke off. Those to a service
+   * that was stopped or scaled to 0 at the time are no errors, here and in every rate.
+   */
   readonly Errors: number
   readonly Statuses: ByStatus<number>
 }

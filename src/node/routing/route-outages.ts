@@ -9,8 +9,7 @@ import { subrequestOf } from '#model/edge/resolve/middlewares.ts'
 import type { EdgeUpstream, UpstreamMember } from '#model/edge/resolve/upstreams.ts'
 import type { EdgeSettings } from '#model/edge/settings.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { isScaledToZero } from '#model/service-mode.ts'
-import { serviceById } from '#model/service.ts'
+import { isSwitchedOff, serviceById } from '#model/service.ts'
 import { replicasOf, trafficStateOf } from '#model/traffic/state.ts'
 import { servingContainersOf, type ServingContainers } from './derive-containers.ts'
 import { endpointsOf } from './derive-edge.ts'
@@ -116,12 +115,6 @@ export const isSiteInUse = (
   linked: LinkedRouter,
   settings: EdgeSettings,
 ): boolean => isSite(linked, settings) && !isSwitchedOff(catalog, linked.service.id)
-
-/** Whether a service is stopped or scaled to zero. A sleeping service is not, because a request wakes it. */
-function isSwitchedOff(catalog: CatalogReader, serviceId: string): boolean {
-  const mode = serviceById(catalog, serviceId)?.mode
-  return mode !== undefined && isScaledToZero(mode)
-}
 
 /** Checks that the ingress has a task, a container or a server for an upstream. */
 function checkEndpoints(

@@ -19,7 +19,9 @@ import {
   maxErrorAgeMs,
   type OutcomeTrend,
 } from '#model/stats/serving.ts'
+import { isSwitchedOff } from '#model/service.ts'
 import { taskById } from '#model/task.ts'
+import type { DownstreamCount } from '#wire/ingress-counts.ts'
 import { maxSeries, othersId, parseListenerKey, unroutedId } from '#wire/ingress-series.ts'
 import { downstreamLoadOf, hostLoadOf, trafficLoadOf } from './count-loads.ts'
 import type { CountIncreases, CountInterval, IngressCounters } from './ingress-counters.ts'
@@ -145,9 +147,9 @@ export class TrafficRecorder {
   #recordRequests(increases: CountIncreases, fromMs: number, toMs: number): void {
     let owners: ReadonlyMap<string, CountOwner> | undefined
     for (const { id, ...count } of increases.routes) {
-      const load = downstreamLoadOf(count)
       owners ??= this.#routeOwners()
       const owner = owners.get(id)
+      const load = this.#requestLoadOf(count, owner?.memberIds ?? [])
       this.#totals.add('clients', load, fromMs, toMs)
       if (id === unroutedId) this.#routes.add(id, load, fromMs, toMs)
       if (owner !== undefined) this.#addToRouter(owner, load, fromMs, toMs)
@@ -155,16 +157,18 @@ export class TrafficRecorder {
     }
 
     for (const { id, ...count } of increases.httpPorts) {
-      const load = downstreamLoadOf(count)
+      const serviceId = parseListenerKey(id)?.serviceId ?? ''
+      const load = this.#requestLoadOf(count, [serviceId])
       this.#totals.add('clients', load, fromMs, toMs)
       if (id !== othersId) this.#ports.add(id, load, fromMs, toMs)
-      this.#addToBackend(parseListenerKey(id)?.serviceId, load, fromMs, toMs)
+      this.#addToBackend(serviceId, load, fromMs, toMs)
     }
 
     for (const { id, ...count } of increases.httpCalls) {
-      const load = downstreamLoadOf(count)
+      const serviceId = parseListenerKey(id)?.serviceId ?? ''
+      const load = this.#requestLoadOf(count, [serviceId])
       this.#totals.add('internal', load, fromMs, toMs)
-      this.#addToBackend(parseListenerKey(id)?.serviceId, load, fromMs, toMs)
+      this.#addToBackend(serviceId, load, fromMs, toMs)
     }
 
     for (const { id, ...count } of increases.httpTasks) {
@@ -174,6 +178,13 @@ export class TrafficRecorder {
       this.#tasks.add(task, load, fromMs, toMs)
       this.#recentTasks.add(task, load, fromMs, toMs)
     }
+  }
+
+  /** Converts the requests to some services. If all of them are switched off, a 503 is intended, and no error. */
+  #requestLoadOf(count: Omit<DownstreamCount, 'id'>, serviceIds: readonly string[]): Load {
+    const { catalog } = this.#view()
+    const isOff = serviceIds.length > 0 && serviceIds.every((id) => isSwitchedOff(catalog, id))
+    return downstreamLoadOf(isOff ? { ...count, errors: 0 } : count)
   }
 
   #recordConnections(increases: CountIncreases, fromMs: number, toMs: number): void {

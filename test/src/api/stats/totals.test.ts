@@ -10,6 +10,7 @@ import { describeErrors } from '#clients/dashboard/ui/logic/traffic.ts'
 import { StatsAggregator } from '#ingress/stats/stats-aggregator.ts'
 import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
+import { stoppedLabel } from '#model/labels/service-labels.ts'
 import { internalHttpPort } from '#model/network.ts'
 import { serviceByName } from '#model/service.ts'
 import type { ClusterStats, RouteHistory } from '#model/stats/stats-api.ts'
@@ -89,6 +90,7 @@ async function deploySites(api: ApiServer): Promise<void> {
   const services = {
     web: labelsOf('web'),
     down: labelsOf('down'),
+    off: { ...labelsOf('off'), [stoppedLabel]: 'true' },
     closed: labelsOf('closed', 'absent@file'),
     members: labelsOf('members', 'login@file'),
     staff: labelsOf('staff', 'office@file'),
@@ -112,11 +114,11 @@ async function deploySites(api: ApiServer): Promise<void> {
   }
 }
 
-/** Lets the test's server stand in for the tasks and the container. `down` gets no task. */
+/** Lets the test's server stand in for the tasks and the container. `down` and `off` get no task. */
 function withApp<Config extends Pick<ListenerConfig, 'serviceName' | 'endpoints'>>(
   config: Config,
 ): Config {
-  if (config.serviceName === 'down') return config
+  if (['down', 'off'].includes(config.serviceName)) return config
   const servers = config.endpoints.flatMap((it) => (it.server ? { ...it, node: edge.node.id } : []))
   return { ...config, endpoints: servers.length > 0 ? servers : [endpointOf('app', edge.node.id)] }
 }
@@ -168,6 +170,8 @@ const exchanges: readonly (readonly [request: string, status: number, port?: num
   [get('wiki'), 200],
   [get('nas', '/503'), 503],
   [get('down'), 503],
+  // A stopped service is meant to answer so, which is no error.
+  [get('off'), 503],
   [get('closed'), 503],
   [get('members'), 200],
   [get('staff'), 403],
@@ -244,18 +248,19 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
 
   const stats = JSON.parse((await api.call('GET', '/mesh/stats')).text) as ClusterStats
   const { Clients, Internal } = stats.Totals ?? assert.fail()
-  const Statuses = { '1xx': 0, '2xx': 8, '3xx': 1, '4xx': 7, '5xx': 6, None: 1 }
-  assert.deepEqual(Clients.Recent, { Requests: 23, Errors: 6, Statuses })
-  assert.equal(Clients.RequestsPerSecond, 23)
-  assert.equal(describeErrors(Clients.Recent).note, '6 of 23 requests in 5 min')
+  const Statuses = { '1xx': 0, '2xx': 8, '3xx': 1, '4xx': 7, '5xx': 7, None: 1 }
+  assert.deepEqual(Clients.Recent, { Requests: 24, Errors: 6, Statuses })
+  assert.equal(Clients.RequestsPerSecond, 24)
+  assert.equal(describeErrors(Clients.Recent).note, '6 of 24 requests in 5 min')
   // The login and the internal call are no visitors.
   assert.partialDeepStrictEqual(Internal.Recent, { Requests: 2, Errors: 1 })
 
-  // A tap has a line for each visitor and for the call, and agrees on which have failed.
+  // A tap has a line for each visitor and for the call, and agrees on which have failed. The ingress
+  // does not know that a service is stopped.
   worker.receive(poll)
   const lines = messages.findLast((it) => it.kind === 'tap-report')?.report.lines ?? []
   assert.equal(lines.length, Clients.Recent.Requests + 1)
-  assert.equal(lines.filter((it) => it.notable === 'failed').length, Clients.Recent.Errors + 1)
+  assert.equal(lines.filter((it) => it.notable === 'failed').length, Clients.Recent.Errors + 2)
 
   // Routers and ports divide the same requests among them.
   const { Routes = [], Ports = [], Services } = stats
@@ -264,6 +269,7 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
     'wiki@docker': 1,
     'nas@file': 1,
     down: 1,
+    off: 1,
     closed: 1,
     members: 1,
     staff: 1,
@@ -288,11 +294,17 @@ test("the dashboard's totals equal what a client sent, for every kind of answer"
       .reduce((sum, { value }) => sum + value, 0)
   // The metrics also have the request with which `TestEdge.open` has waited for the listener.
   assert.equal(sumOf(/^meshd_(route|port)_requests_total$/), Clients.Recent.Requests + 1)
-  assert.equal(sumOf(/^meshd_(route|port)_errors_total$/), Clients.Recent.Errors)
+  assert.equal(sumOf(/^meshd_(route|port)_errors_total$/), Clients.Recent.Errors + 1)
 
   // All tasks run, but only the services whose clients are served are green.
   const green = Services.filter((it) => withServing({ tone: 'good', text: '' }, it).tone === 'good')
-  assert.deepEqual(green.map(({ Name }) => Name).sort(), ['direct', 'members', 'secure', 'staff'])
+  assert.deepEqual(green.map(({ Name }) => Name).sort(), [
+    'direct',
+    'members',
+    'off',
+    'secure',
+    'staff',
+  ])
   assert.equal(
     healthOfServing(Routes.find(({ Name }) => Name === 'nas@file')?.Serving)?.tone,
     'bad',

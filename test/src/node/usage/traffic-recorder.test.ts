@@ -69,6 +69,25 @@ test('sums the published and internal ports of a service, and computes errors an
   )
 })
 
+test('the 503 of a service that is scaled to 0 is no error, also once it runs again', () => {
+  const { run, mesh, create, recorder, ingress } = setUp()
+  const TaskTemplate = { ContainerSpec: { Image: 'web' } }
+  mesh.putService('s1', { Name: 's1', TaskTemplate, Mode: { Replicated: { Replicas: 0 } } })
+  const refuse = (): void => {
+    for (const id of [web, 's1/internal/80']) ingress.serve(id, 't1', 1, { status: 503 })
+  }
+  const verdicts = () => recorder.summaries().Outcomes.map(([, trend]) => servingStateOf(trend))
+
+  run(4, [ingress], refuse)
+  create('s1')
+  run(2, [ingress])
+  const errors = recorder.summaries().Totals.map(([, { Recent }]) => Recent[loadField.errors] ?? 0)
+  assert.deepEqual([errors, verdicts()], [[0, 0], ['served']])
+
+  run(10, [ingress], refuse)
+  assert.deepEqual(verdicts(), ['failing'])
+})
+
 test('p95 is close to the real times at either end of a wide bucket', () => {
   for (const slowestMs of [1150, 2450]) {
     const { run, recorder, ingress } = setUp()
