@@ -100,6 +100,10 @@ export function withNextExecution(
   return nextMs === null ? status : { ...status, NextExecution: formatRfc3339(nextMs) }
 }
 
+/** Whether a change from the spec `before` to `spec` runs a job without being forced to. */
+export const runsOnChange = (spec: ServiceSpec, before: ServiceSpec | undefined): boolean =>
+  isJob(spec.Mode) && scheduleOf(spec.Labels) === null && scheduleOf(before?.Labels) === null
+
 /**
  * Returns the status of a job whose spec is created or changed. As in Swarm, every change runs the
  * job again. A job that has or had a schedule runs only if `ForceUpdate` was raised.
@@ -118,7 +122,7 @@ export function jobStatusAfterChange(
   const isSameTimes = jsonEqual(timesOf(schedule), timesOf(former))
   const status = isSameTimes ? current : withNextExecution(current, schedule, afterMs)
   const isForced = before !== null && !isRollback && forceOf(spec) > forceOf(before.Spec)
-  if ((schedule !== null || former !== null) && !isForced) return status
+  if (!runsOnChange(spec, before?.Spec) && !isForced) return status
   return startRun(status, { nowMs, schedule, isRequested: true })
 }
 

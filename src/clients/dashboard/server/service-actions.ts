@@ -2,6 +2,7 @@
 import { hash } from 'node:crypto'
 import type { ServiceSpec } from '#model/docker.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
+import { runsOnChange } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { scaleLabel, trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
@@ -146,10 +147,12 @@ async function rollBack(
 
   const step = planServiceRollback(service, await client.call('GET /networks'))
   const { offer, omitted = [] } = (await findRestorePoint(client, service)) ?? {}
+  const runsJob = runsOnChange(step.target, Spec) && !isStopped(Spec.Labels)
+  const rerun = runsJob ? ['the earlier version of the job runs at once'] : []
   const Plan: ActionPlan = {
     ...checked,
     Changes: [...step.changes.map(describeSpecChange), ...checked.Changes],
-    Warnings: [...describeEndangeredData([step]), ...omitted, ...checked.Warnings],
+    Warnings: [...rerun, ...describeEndangeredData([step]), ...omitted, ...checked.Warnings],
     ...(offer && { RestorePoint: offer }),
   }
   return { Plan }

@@ -350,6 +350,28 @@ test('a rollback does what its plan says, and nothing once the service has chang
   assert.deepEqual(second?.Changes, first?.Changes)
 })
 
+test("the plan of a job's rollback says whether the job runs", async () => {
+  const schedule = '--label=mesh.job.schedule=@daily'
+  for (const flags of [[], [schedule]]) {
+    await using api = await startApi()
+    const service = (verb: string, ...words: string[]) =>
+      meshctl(api.socketPath, ['service', verb, '-d', '--no-resolve-image', ...words])
+    await service('create', '--name=full', '--mode=replicated-job', ...flags, 'app:1')
+    await service('update', '--image=app:2', 'full')
+    await using browser = await signedIn([api])
+    const act = actionsOf(browser)
+    const readRun = async () =>
+      ((await api.call('GET', '/services/full')).json as ApiService).JobStatus?.JobIteration.Index
+
+    const before = await readRun()
+    const { Plan } = await act('rollback')
+    assert.equal((await act('rollback', { Confirmed: Plan?.ID })).status, 200)
+    const hasRun = (await readRun()) !== before
+    assert.equal(hasRun, !flags.includes(schedule))
+    assert.deepEqual(Plan?.Warnings, hasRun ? ['the earlier version of the job runs at once'] : [])
+  }
+})
+
 test('a stopped service keeps its replicas, and only starts', async () => {
   await using api = await startApi()
   await api.call('POST', '/services/create', fullSpec)

@@ -132,6 +132,7 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
         </p>
         <p class="note">
           {text} {name === 'rollback' && service.IsStopped && 'The service stays stopped.'}
+          {name === 'start' && service.Job && 'A job without a schedule runs at once.'}
         </p>
         {name === 'scale' && (
           <label>
