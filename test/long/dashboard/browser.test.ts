@@ -185,7 +185,36 @@ test('no page is wider than a phone', async () => {
   await showPage(page, '#/services', 'Stacks and services')
   const state = await page.getByText('Failing', { exact: true }).boundingBox()
   assert.ok(state !== null && state.x + state.width <= 360)
+
+  for (const name of ['web', 'failing']) {
+    await showPage(page, `#/services/${name}/tasks`, name)
+    await page.getByRole('table').first().waitFor()
+    for (const table of await page.getByRole('group', { name: /^Task/ }).all()) {
+      assert.equal(await table.evaluate((it) => it.scrollWidth - it.clientWidth), 0, name)
+    }
+  }
   await page.setViewportSize({ width: 1280, height: 800 })
+})
+
+test('the log of a crash loop has its first failure', async () => {
+  const script = `echo >>"$0"; run=$(wc -l <"$0"); seq 300; echo "run $run"; [ $run = 7 ] && exec sleep 3600`
+  const command = ['sh', '-c', script, join(cluster.dir, 'runs')]
+  await ok(
+    manager,
+    'service',
+    'create',
+    '-d',
+    '--name=loop',
+    '--restart-delay=10ms',
+    'none',
+    ...command,
+  )
+  await eventually(async () => assert.match(await run('service logs loop'), /run 7/), 60_000, 500)
+
+  await showPage(page, '#/services/loop/logs', 'loop')
+  await page.getByRole('log').getByText('run 1', { exact: true }).waitFor()
+  await showPage(page, '#/', 'Cluster')
+  await run('service rm loop')
 })
 
 test('the page of a broken service opens with the cause', async () => {
@@ -228,6 +257,9 @@ test('a service that was rolled back says why, and a stopped service starts', as
   await run('service update -d --args false undone')
   await page.getByText('Rolled back', { exact: true }).waitFor()
   await page.locator('.notice', { hasText: /The last update failed.*exit/ }).waitFor()
+
+  await run('service restart -d undone')
+  await page.getByText('The last update failed').waitFor({ state: 'detached' })
 
   await run('service stop undone')
   await page.getByRole('button', { name: 'Start', exact: true }).click()

@@ -15,7 +15,12 @@ import { nodesById, tasksById } from '../store.ts'
 import { Elided, Loaded, Notice, Panel, WithCode } from './elements.tsx'
 import { nameOfTask, type ServiceTasksProps } from './service-tasks.tsx'
 
-const maxLines = 500
+const maxLines = 1000
+/**
+ * The tails that the page leaves room for beside those of the known tasks. A node sends less than two of
+ * its latest removed tasks, and one of the first failure, whose lines would be the first to be dropped.
+ */
+const removedTails = 3
 const renderIntervalMs = 250
 /**
  * Most tasks whose logs are followed together, because a service's log opens a stream to each task.
@@ -52,7 +57,7 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
     sourceOf: ({ taskId }) => nameOfSource(service, taskId),
   }
   const fileName = `${task === undefined ? service.Name : nameOfTask(service, task)}.log`
-  const tail = task === undefined ? Math.ceil(maxLines / Math.max(tasks.length, 1)) : maxLines
+  const tail = task === undefined ? Math.ceil(maxLines / (tasks.length + removedTails)) : maxLines
 
   const controls = (
     <>

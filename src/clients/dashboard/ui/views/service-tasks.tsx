@@ -36,8 +36,10 @@ export interface ServiceTasksProps {
 }
 
 /** Returns `web.1`, or `web.<node name>` for a global service. */
-export const nameOfTask = ({ Name }: ServiceSummary, { Slot, NodeID = '' }: TaskSummary): string =>
-  `${Name}.${Slot ?? nameOfNode(NodeID)}`
+export const nameOfTask = ({ Name }: ServiceSummary, task: TaskSummary): string =>
+  `${Name}.${slotOf(task)}`
+
+const slotOf = ({ Slot, NodeID = '' }: TaskSummary): number | string => Slot ?? nameOfNode(NodeID)
 
 const isCurrent = (task: TaskSummary): boolean => isWanted(task) && !hasEnded(task)
 const idOf = ({ ID }: TaskSummary): string => ID
@@ -45,7 +47,12 @@ const idOf = ({ ID }: TaskSummary): string => ID
 const identityColumns = (service: ServiceSummary): TableColumn<TaskSummary>[] => [
   {
     title: 'Task',
-    cell: (task) => <b title={`${task.ID}\n${task.Image}`}>{nameOfTask(service, task)}</b>,
+    cell: (task) => (
+      <b title={`${task.ID}\n${task.Image}`}>
+        <span class="wide">{service.Name}.</span>
+        {slotOf(task)}
+      </b>
+    ),
   },
   {
     title: 'Node',
@@ -84,7 +91,14 @@ export function CurrentTasks(props: ServiceTasksProps & { load: ClusterStats | u
       {rows.length === 0 ? (
         <Empty title="No tasks">No task of this service is meant to run now.</Empty>
       ) : (
-        <Table label="Tasks" columns={columns} rows={rows} keyOf={idOf} pageSize={20} />
+        <Table
+          label="Tasks"
+          class="tasks"
+          columns={columns}
+          rows={rows}
+          keyOf={idOf}
+          pageSize={20}
+        />
       )}
     </Panel>
   )
@@ -146,7 +160,8 @@ function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[]
           column('Sent', (id) => formatThroughput(trafficOf(id)?.SentBytesPerSecond)),
         ]
       : [latency, column('Errors', (id) => <ErrorRate share={trafficOf(id)?.Http?.ErrorRate} />)]
-  return [share, ...details, ...usage]
+  // A phone has no room for the traffic.
+  return [...[share, ...details].map((it) => ({ ...it, class: 'number wide' })), ...usage]
 }
 
 /** The tasks that have ended or are stopping, newest first. */
@@ -164,7 +179,14 @@ export function TaskHistory({ service, tasks }: ServiceTasksProps): JSX.Element 
       {rows.length === 0 ? (
         <Empty title="No former tasks">Tasks that fail or are replaced appear here.</Empty>
       ) : (
-        <Table label="Task history" columns={columns} rows={rows} keyOf={idOf} pageSize={8} />
+        <Table
+          label="Task history"
+          class="tasks"
+          columns={columns}
+          rows={rows}
+          keyOf={idOf}
+          pageSize={8}
+        />
       )}
     </Panel>
   )
