@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
+import { mock } from 'node:test'
 import { setImmediate as nextIteration, setTimeout as sleep } from 'node:timers/promises'
 import type { ConnectionOptions } from 'node:tls'
 import { recordHello } from '#test/src/ingress/entry-point/record-hello.ts'
@@ -25,6 +26,9 @@ export async function assertBurstIsSpread(
   // A listener that accepted the connections one by one would spread their handshakes by chance.
   await sleep(100)
 
+  // A listener gives handshakes as much CPU time as its other work. Here that includes the clients and
+  // their garbage collections, and one of those can outlast the whole burst. So the clock stands still.
+  const cpuClock = mock.method(process, 'threadCpuUsage', () => ({ user: 0, system: 0 }))
   let answered = 0
   const answers = sockets.map(async (socket) => {
     socket.write(hello)
@@ -39,6 +43,7 @@ export async function assertBurstIsSpread(
     assert.ok(answered < burstSize, 'all handshakes ran before anything else was served')
     assert.deepEqual(new Set(await Promise.all(answers)), new Set([handshakeRecordType]))
   } finally {
+    cpuClock.mock.restore()
     for (const socket of sockets) socket.destroy()
   }
 }
