@@ -4,13 +4,19 @@
 
 import { once } from 'node:events'
 import { request, type IncomingMessage } from 'node:http'
-import { text } from 'node:stream/consumers'
+import { json, text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { requireEngineNotStopped } from '../../containers/socket-activation.ts'
+import {
+  isHealthCheckStarting,
+  maxHealthCheckStartMs,
+  type HealthSchedule,
+} from './health-check-start.ts'
 
 const requestTimeoutMs = 15_000
+const healthPollMs = 50
 const retryMs = 500
 const maxAttempts = 120
 const stoppedRetryMs = 3000
@@ -28,18 +34,33 @@ const released = once(process.stdin.resume(), 'close').then(
 const signals = ['SIGTERM', 'SIGINT', 'SIGHUP'].map(
   (name) => new Promise<number>((resolve) => process.on(name, () => resolve(1))),
 )
-const ended = Promise.race([released, sleep(Number(limitMs), 1), ...signals])
+const turns = ids.map((id) => waitWhileHealthCheckStarts(id).then(() => id))
+const expired = Promise.race(turns).then(() => sleep(Number(limitMs), 1))
+const ended = Promise.race([released, expired, ...signals])
 
-const pauses = new Map(ids.map((id) => [id, post(`${id}/pause`)]))
-void Promise.all(pauses.values()).then((errors) =>
+const pauses = turns.map((turn) => turn.then((id) => post(`${id}/pause`)))
+void Promise.all(pauses).then((errors) =>
   process.stdout.write(`${errors.find((error) => error !== null) ?? 'paused'}\n`),
 )
 const exitCode = await ended
-await Promise.all([...pauses].map(([id, pause]) => thaw(id, pause)))
+await Promise.all(ids.map(async (id, index) => thaw(id, await pauses[index])))
 process.exit(exitCode)
 
-async function thaw(id: string, pause: Promise<string | null>): Promise<void> {
-  if ((await pause)?.includes('already paused')) return
+async function waitWhileHealthCheckStarts(id: string): Promise<void> {
+  using limit = deadline(systemClock, maxHealthCheckStartMs)
+  try {
+    for (;;) {
+      const schedule = await json(await send('GET', `${id}/json`, limit.signal))
+      if (!isHealthCheckStarting(schedule as HealthSchedule, Date.now())) return
+      await sleep(healthPollMs, null, { signal: limit.signal })
+    }
+  } catch {
+    // The time is up, or the engine has a fault that the pause will report.
+  }
+}
+
+async function thaw(id: string, pauseError?: string | null): Promise<void> {
+  if (pauseError?.includes('already paused')) return
   for (let attempt = 0; attempt < maxAttempts; attempt++) {
     await waitWhileEngineIsStopped()
     const error = await post(`${id}/unpause`)
@@ -67,12 +88,16 @@ async function waitWhileEngineIsStopped(): Promise<void> {
 async function post(call: string): Promise<string | null> {
   try {
     using limit = deadline(systemClock, requestTimeoutMs)
-    const { signal } = limit
-    const sent = request({ socketPath, method: 'POST', path: `/containers/${call}`, signal }).end()
-    const [response] = (await once(sent, 'response')) as [IncomingMessage]
+    const response = await send('POST', call, limit.signal)
     const body = await text(response)
     return response.statusCode === 204 ? null : body.trim()
   } catch (error) {
     return String(error)
   }
+}
+
+async function send(method: string, call: string, signal: AbortSignal): Promise<IncomingMessage> {
+  const sent = request({ socketPath, method, path: `/containers/${call}`, signal }).end()
+  const [response] = (await once(sent, 'response')) as [IncomingMessage]
+  return response
 }

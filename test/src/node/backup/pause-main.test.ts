@@ -6,14 +6,34 @@ import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { isHealthCheckStarting } from '#node/backup/run/health-check-start.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 
-/** Pauses the container `a` at an engine whose first `unpause` fails. Returns the calls and the exit code. */
-async function pauseUntil(limitMs: number, closesInput: boolean): Promise<[string[], unknown]> {
+/** The inspection of a container whose last health check has ended at `endMs`. */
+const checkedAt = (endMs: number, intervalMs = 0) => ({
+  Config: { Healthcheck: { Interval: intervalMs * 1e6 } },
+  State: { Health: { Log: [{ End: new Date(endMs).toISOString() }] } },
+})
+
+/**
+ * Pauses the container `a` at an engine whose first `unpause` fails. In the first `dueInspections`, its
+ * health check is due. Returns the calls and the exit code.
+ */
+async function pauseUntil(
+  limitMs: number,
+  closesInput: boolean,
+  dueInspections = 0,
+): Promise<[string[], unknown]> {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'meshd-pause-'))
   const calls: string[] = []
   await using engine = createServer((req, res) => {
-    res.writeHead(calls.push(req.url ?? '') === 2 ? 500 : 204).end()
+    const call = req.url?.replace('/containers/a/', '') ?? ''
+    const count = calls.filter((each) => each === call).length
+    calls.push(call)
+
+    const sinceCheckMs = count < dueInspections ? 30_000 : 0
+    if (call === 'json') res.end(JSON.stringify(checkedAt(Date.now() - sinceCheckMs)))
+    else res.writeHead(call === 'unpause' && count === 0 ? 500 : 204).end()
   })
   const socket = join(folder.path, 'docker.sock')
   await once(engine.listen(socket), 'listening')
@@ -24,7 +44,7 @@ async function pauseUntil(limitMs: number, closesInput: boolean): Promise<[strin
   return [calls, (await exited)[0]]
 }
 
-const thawed = ['/containers/a/pause', '/containers/a/unpause', '/containers/a/unpause']
+const thawed = ['json', 'pause', 'unpause', 'unpause']
 
 test('a task is thawed when the daemon is gone', async () => {
   assert.deepEqual(await pauseUntil(3_600_000, true), [thawed, 0])
@@ -32,4 +52,22 @@ test('a task is thawed when the daemon is gone', async () => {
 
 test('a task is thawed at the time limit, and the exit code says so', async () => {
   assert.deepEqual(await pauseUntil(1, false), [thawed, 1])
+})
+
+test('a pause waits for a health check that is due', async () => {
+  assert.deepEqual(await pauseUntil(3_600_000, true, 1), [['json', ...thawed], 0])
+})
+
+test('a health check that is always due only delays the pause', async () => {
+  const [calls, exitCode] = await pauseUntil(3_600_000, true, Infinity)
+  assert.deepEqual([calls.slice(-4), exitCode], [thawed, 0])
+})
+
+test('a health check counts as starting from just before it is due until its process runs', () => {
+  const startsAt = (intervalMs: number, times: number[]) =>
+    times.filter((nowMs) => isHealthCheckStarting(checkedAt(0, intervalMs), nowMs))
+  assert.deepEqual(startsAt(2000, [0, 1400, 1600, 2000, 3400, 3600]), [1600, 2000, 3400])
+  assert.deepEqual(startsAt(200, [0, 90, 110]), [110])
+  assert.deepEqual(startsAt(0, [2000, 30_000]), [30_000])
+  assert.equal(isHealthCheckStarting({ Config: {}, State: {} }, 0), false)
 })
