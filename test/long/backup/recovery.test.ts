@@ -23,6 +23,15 @@ import { ok } from '#test/support/meshctl.ts'
 const script = `test -e /data/value && echo started-with-data || echo started-empty
 trap exit TERM; while :; do sleep 1; done`
 
+/** Copies a repository, and fails if it changes meanwhile. Its pruning goes on after `backup run`. */
+function copyUnchanged(from: string, to: string): void {
+  const list = () => readdirSync(from, { recursive: true, encoding: 'utf8' }).toSorted()
+  const earlier = list()
+  rmSync(to, { recursive: true, force: true })
+  cpSync(from, to, { recursive: true })
+  assert.deepEqual(list(), earlier)
+}
+
 describe('recovery from backups', { concurrency: false }, () => {
   const scope = new AsyncDisposableStack()
   let [fixture, s3] = [] as unknown as [EngineFixture, TargetServer]
@@ -195,7 +204,7 @@ describe('recovery from backups', { concurrency: false }, () => {
     await shell('share', 'echo letter > /data/value')
     await ok(n1, 'backup', 'run')
     // Later backups of the state are lost, as if they had failed. The volumes then get a new folder.
-    cpSync(join(s3.dir, 'cluster'), file('state'), { recursive: true })
+    await eventually(() => copyUnchanged(join(s3.dir, 'cluster'), file('state')))
     await ok(n1, 'volume', 'restore', 'db_data', '--from', 'n3', '--yes')
     await shell('db', 'echo last > /data/value')
     await eventually(() => ok(n1, 'backup', 'run', 'db'))

@@ -67,7 +67,9 @@ describe('the restic and rclone of Debian 11', () => {
   usePrograms(async () => [await debianProgram(11, 'restic'), await debianProgram(11, 'rclone')])
 
   test('restic is refused, and rclone for SFTP', async () => {
-    assert.deepEqual(Object.keys(await probePrograms()), ['restic', 'rclone-sftp'])
+    const { remedies = {}, ...problems } = await probePrograms()
+    assert.deepEqual(Object.keys(problems), ['restic', 'rclone-sftp'])
+    assert.deepEqual(Object.keys(remedies), Object.keys(problems))
     const restic = new Restic({ address: 's3:host/b', name: 'r', password: 'p', secret: null })
     await assert.rejects(restic.exists(), /restic 0\.11\.0 is too old/)
   })
