@@ -107,7 +107,7 @@ describe('the npm package of meshctl', () => {
   test('it uses no function that only a newer Node has', async () => {
     const code = readFileSync(join(lib, 'meshctl-main.js'), 'utf8').replaceAll('\\\n', '')
     const needed = usedNames(code).intersection(await offeredNames(process.execPath, code))
-    assert.ok(needed.has('getOrInsert') && needed.has('mkdtempDisposableSync'))
+    assert.ok(needed.has('toSorted') && needed.has('mkdtempDisposableSync'))
 
     const offered = await offeredNames(`${nodeFolders.get(oldestNode)}/node`, code)
     assert.deepEqual([...needed.difference(offered)], [])
