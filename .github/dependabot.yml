@@ -21,7 +21,7 @@ updates:
         update-types: ['version-update:semver-major']
 
   - package-ecosystem: npm
-    directories: [/tools/packaging/client, /tools/publishing/site]
+    directory: /tools/publishing/site
     schedule:
       interval: monthly
 

@@ -168,23 +168,11 @@ export async function writeBundle(
   return metafiles
 }
 
-/** Like `writeBundle`, with only meshctl and the script `polyfills`, in the syntax of Node 22. */
-export async function writeClientBundle(
-  directory: string,
-  version: string,
-  polyfills: string,
-): Promise<void> {
-  const options = { ...scriptOptions, splitting: false, target: 'node22' }
-  const builds = [
-    bundleScript(directory, entrySources.meshctl, options),
-    bundleScript(directory, polyfills, {
-      ...options,
-      entryPoints: { 'lib/client-polyfills': polyfills },
-      // Without this option, the code would have the paths of the temporary folder.
-      minifyIdentifiers: true,
-    }),
-  ]
-  await addDashboardAndNotices(directory, { name: 'meshctl', version }, await Promise.all(builds))
+/** Like `writeBundle`, with only meshctl, in one file. */
+export async function writeClientBundle(directory: string, version: string): Promise<void> {
+  const options = { ...scriptOptions, splitting: false }
+  const metafile = await bundleScript(directory, entrySources.meshctl, options)
+  await addDashboardAndNotices(directory, { name: 'meshctl', version }, [metafile])
 }
 
 async function bundleScript(

@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 import type { ArchiveInputs } from './archives.ts'
-import { installProject, run } from './build-tools.ts'
+import { run } from './build-tools.ts'
 import { writeClientBundle } from './bundle.ts'
 import { manPage } from './command-pages.ts'
 import { readSourceFile, writeTreeFile } from './release.ts'
@@ -13,8 +13,7 @@ export async function buildClientPackage(inputs: ArchiveInputs): Promise<string>
   const root = join(workDir, 'meshctl')
   const write = (path: string, text: string): void => writeTreeFile(join(root, path), text)
 
-  const project = await installProject('tools/packaging/client', workDir)
-  await writeClientBundle(root, version, join(project, 'polyfills.js'))
+  await writeClientBundle(root, version)
 
   const manifest = {
     name: 'meshctl',
@@ -26,8 +25,7 @@ export async function buildClientPackage(inputs: ArchiveInputs): Promise<string>
     type: 'module',
     bin: { meshctl: 'bin/meshctl.js' },
     man: ['man/meshctl.1'],
-    // 22.15 has added zstd, with which images are pushed.
-    engines: { node: '^22.15.0 || >=24' },
+    engines: { node: '>=26' },
     releaseSource: publisher?.source,
   }
   write('package.json', `${JSON.stringify(manifest, null, 2)}\n`)

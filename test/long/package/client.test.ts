@@ -45,10 +45,10 @@ require('node:fs/promises').open('/dev/null').then((file) => {
   return file.close()
 })`
 
-/** Returns the names that a Node offers to `code`, after the polyfills. */
+/** Returns the names that a Node offers to `code`. */
 async function offeredNames(node: string, code: string): Promise<Set<string>> {
   const modules = new Set(code.match(/(?<=")node:[\w/]+(?="\))/g))
-  const args = ['--import', join(lib, 'client-polyfills.js'), '-e', listNamesProgram, ...modules]
+  const args = ['-e', listNamesProgram, ...modules]
   return new Set((await outputOf(runProgram(node, args))).trim().split(' '))
 }
 
@@ -72,13 +72,12 @@ function usedNames(code: string): Set<string> {
 
 describe('the npm package of meshctl', () => {
   const nodeFolders = new Map([[process.versions.node, dirname(process.execPath)]])
-  const stockVersions = [oldestNode, '24.0.0']
 
   before(async () => {
     const script = `npm run --prefix ${productRoot} package -- --format npm --out ${dir}
       npm install --global --offline --prefix ${dir} ${dir}/meshctl-${productVersion}.tgz`
     await succeeded(runProgram('env', inRunnerNetwork('sh', '-ec', script), { timeoutMs: 600_000 }))
-    for (const version of stockVersions) nodeFolders.set(version, await unpackNode(version, dir))
+    nodeFolders.set(oldestNode, await unpackNode(oldestNode, dir))
   })
   after(() => rmSync(dir, { recursive: true }))
 
@@ -97,9 +96,9 @@ describe('the npm package of meshctl', () => {
   })
 
   test('it names a Node that is too old', async () => {
-    const env = { PATH: await unpackNode('22.12.0', dir) }
+    const env = { PATH: await unpackNode('24.0.0', dir) }
     const { code, stderr } = await runProgram(meshctl, ['--help'], { env })
-    assert.match(stderr, /^error: meshctl cannot run on Node 22.12.0\ntry: /)
+    assert.match(stderr, /^error: meshctl cannot run on Node 24.0.0\ntry: /)
     assert.equal(code, 1)
   })
 
@@ -113,7 +112,7 @@ describe('the npm package of meshctl', () => {
     assert.deepEqual([...needed.difference(offered)], [])
   })
 
-  for (const version of [...stockVersions, process.versions.node]) {
+  for (const version of [oldestNode, process.versions.node]) {
     test(`on Node ${version}, it keeps a context, builds and deploys a stack, and serves the dashboard`, async () => {
       await using cluster = await startImageCluster()
       await holdImage(cluster, testImage(['base']), 'classic')

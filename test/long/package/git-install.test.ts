@@ -1,4 +1,4 @@
-// Installs meshd from a git URL with Node 20, as the README says. Only npm gets the machine's network.
+// Installs meshd from a git URL with a stock Node, as the README says. Only npm gets the machine's network.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -13,7 +13,7 @@ import { DashboardSession } from '#test/support/dashboard-session.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { outputOf } from '#test/support/meshctl.ts'
 import { inRunnerNetwork } from '#test/support/namespaces.ts'
-import { unpackNode } from '#test/support/package/stock-node.ts'
+import { oldestNode, unpackNode } from '#test/support/package/stock-node.ts'
 import { architecture } from '#test/support/package/documents.ts'
 
 const timeoutMs = 600_000
@@ -24,7 +24,7 @@ describe('meshd from a git URL', () => {
   const online = inRunnerNetwork('env').join(' ')
   let nodeDir = ''
 
-  /** Returns the arguments of `env` that run a script as a user who has only Node 20, outside any checkout. */
+  /** Returns the arguments of `env` that run a script as a user who has only that Node, outside any checkout. */
   const asUser = (script: string): string[] => [
     `--chdir=${dir}/home`,
     `HOME=${dir}/home`,
@@ -77,7 +77,7 @@ describe('meshd from a git URL', () => {
 
   before(async () => {
     mkdirSync(join(dir, 'home'))
-    nodeDir = await unpackNode('20.20.2', dir)
+    nodeDir = await unpackNode(oldestNode, dir)
     // The repository has the working tree, with its uncommitted changes.
     const git = `git --git-dir ${dir}/meshd.git --work-tree ${productRoot}`
     await run(`git init --quiet --bare ${dir}/meshd.git; ${git} add --all

@@ -6,8 +6,8 @@ import { runProgram } from '../daemon.ts'
 import { outputOf } from '../meshctl.ts'
 import { inRunnerNetwork } from '../namespaces.ts'
 
-/** The oldest Node that the client supports. */
-export const oldestNode = '22.15.0'
+/** The oldest Node that the client and an install from git support. */
+export const oldestNode = '26.0.0'
 
 /** Unpacks a version of Node from npm below `parent`, and returns the folder of its `node`. */
 export async function unpackNode(version: string, parent: string): Promise<string> {
