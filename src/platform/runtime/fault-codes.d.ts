@@ -53,22 +53,22 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'version-skew'
     readonly dev: 'busy' | 'not-started'
     readonly engine:
-      /** The request got no response: the engine is down, or blocked on this one container. */
-      | 'unreachable'
-      | 'no-such-container'
-      | 'no-such-command'
-      | 'no-free-port'
-      /** The image is not on the node, and the registry refused the pull. */
-      | 'image-missing'
-      /** The image was removed before the container was created. A retry pulls it again. */
-      | 'image-pruned'
-      /** The image is not on the node, and the registry did not respond. A retry may succeed. */
-      | 'registry-silent'
-      /** A secret or config is not in this node's catalog. A retry may succeed. */
-      | 'data-missing'
-      | 'start-failed'
-      /** The engine responded with an error. */
-      | 'refused'
+        /** The request got no response: the engine is down, or blocked on this one container. */
+        | 'unreachable'
+        | 'no-such-container'
+        | 'no-such-command'
+        | 'no-free-port'
+        /** The image is not on the node, and the registry refused the pull. */
+        | 'image-missing'
+        /** The image was removed before the container was created. A retry pulls it again. */
+        | 'image-pruned'
+        /** The image is not on the node, and the registry did not respond. A retry may succeed. */
+        | 'registry-silent'
+        /** A secret or config is not in this node's catalog. A retry may succeed. */
+        | 'data-missing'
+        | 'start-failed'
+        /** The engine responded with an error. */
+        | 'refused'
     readonly image:
       | 'absent'
       | 'damaged'

@@ -200,7 +200,7 @@ test('the loader prints what Compose prints', async (t) => {
   const files = ['compose.yaml', 'override.yaml'].map((name) => join(dir, name))
   const numRuns = Number(process.env['COMPOSE_RUNS'] ?? 500)
   let comparedCount = 0
-  const property = fc.asyncProperty(projects, async (contents) => {
+  const property = fc.property(projects, async (contents) => {
     for (const [name, text] of Object.entries(contents)) writeFileSync(join(dir, name), `${text}\n`)
     const args = ['-p', 'p', ...files.flatMap((file) => ['-f', file]), 'config', '--format', 'json']
     const reference = await runProgram(compose, args, { env })

@@ -28,10 +28,10 @@ test('rejects ambiguous and malformed addresses and ranges', () => {
   )
 })
 
-test('accepts exactly the addresses that node:net accepts', () => {
+test('accepts exactly the addresses that node:net accepts', async () => {
   const part = fc.constantFrom('0', '1', 'ffff', '00a', '12345', '', '1.2.3.4', '01.2.3.4')
   const text = fc.array(part, { minLength: 1, maxLength: 10 }).map((parts) => parts.join(':'))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(text, fc.ipV4Extended(), fc.ipV6()), (address) => {
       assert.equal(canonicalIp(address) !== null, isIP(address) !== 0)
     }),

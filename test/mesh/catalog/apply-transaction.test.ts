@@ -217,8 +217,8 @@ const anyTransaction: fc.Arbitrary<Transaction> = fc.record({
 })
 const history = fc.array(anyTransaction, { maxLength: 25 })
 
-test('law: a claim is held by exactly the one object that lists it', () => {
-  fc.assert(
+test('law: a claim is held by exactly the one object that lists it', async () => {
+  await fc.assert(
     fc.property(history, (transactions) => {
       const catalog = last(applyAll(transactions))
       const claimed = catalog.all().flatMap((each) => each.claims.map((claim) => ({ claim, each })))
@@ -231,8 +231,8 @@ test('law: a claim is held by exactly the one object that lists it', () => {
   )
 })
 
-test('law: a refused transaction leaves every object unchanged', () => {
-  fc.assert(
+test('law: a refused transaction leaves every object unchanged', async () => {
+  await fc.assert(
     fc.property(history, anyTransaction, (transactions, next) => {
       const before = last(applyAll(transactions))
       const step = applyTransaction(before, next, before.index + 1)
@@ -241,8 +241,8 @@ test('law: a refused transaction leaves every object unchanged', () => {
   )
 })
 
-test('law: the same log gives the same catalog, with or without a snapshot in between', () => {
-  fc.assert(
+test('law: the same log gives the same catalog, with or without a snapshot in between', async () => {
+  await fc.assert(
     fc.property(history, history, (early, late) => {
       const expected = toSnapshot(last(applyAll([...early, ...late])))
       const saved = JSON.stringify(toSnapshot(last(applyAll(early))))
@@ -255,8 +255,8 @@ test('law: the same log gives the same catalog, with or without a snapshot in be
   )
 })
 
-test('law: a view that applies the deltas equals the catalog', () => {
-  fc.assert(
+test('law: a view that applies the deltas equals the catalog', async () => {
+  await fc.assert(
     fc.property(history, (transactions) => {
       const view = new CatalogView()
       const steps = applyAll(transactions)

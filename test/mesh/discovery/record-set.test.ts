@@ -63,14 +63,14 @@ test('a lost range leaves a gap, which any other node can fill', () => {
   assert.deepEqual([two.writersWithGaps(), valuesOf(two, a)], [[], { x: 'x', y: 'y', z: 'z' }])
 })
 
-test('reordered and duplicated ranges converge to the same records', () => {
+test('reordered and duplicated ranges converge to the same records', async () => {
   const one = setOf(a)
   const ranges: VersionRange[] = []
   for (let at = 0; at < 20; at++) {
     one.publish(`k${at % 7}`, at < 18 ? at : null, 0)
     ranges.push(...one.localChangesSince(at, unlimitedBytes))
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.shuffledSubarray([...ranges, ...ranges], { minLength: 12 }), (order) => {
       const two = setOf(b)
       for (const range of [...order, ...ranges.toReversed()]) two.merge(range, 0)
@@ -283,7 +283,7 @@ test('a delta holds as many complete ranges as fit, and at least one', () => {
   assert.equal(reader.records().length, 200)
 })
 
-test('all replicas converge after any sequence of writes, losses, restarts and syncs', () => {
+test('all replicas converge after any sequence of writes, losses, restarts and syncs', async () => {
   const names = ['a', 'b', 'c']
   const action = fc.record({
     kind: fc.constantFrom('publish', 'publish', 'delete', 'broadcast', 'pull', 'restart', 'wait'),
@@ -291,7 +291,7 @@ test('all replicas converge after any sequence of writes, losses, restarts and s
     other: fc.nat(2),
     key: fc.constantFrom('x', 'y', 'z'),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 80, size: 'max' }), (actions) => {
       let nowMs = 0
       const broadcastThrough = names.map(() => 0)

@@ -36,8 +36,8 @@ const versionRange: fc.Arbitrary<VersionRange> = fc
     })),
   }))
 
-test('version ranges, requests and responses round-trip', () => {
-  fc.assert(
+test('version ranges, requests and responses round-trip', async () => {
+  await fc.assert(
     fc.property(versionRange, fc.boolean(), (range, isComplete) => {
       const digest = [{ node, epoch: 5, through: 9 }]
       const request = { groups: [0, 63], digest, ranges: [range] }
@@ -77,8 +77,8 @@ test('refuses deeply nested values and oversized frames', () => {
   assert.ok(isRefused(decodePublishedRecords(new Uint8Array(200_000))))
 })
 
-test('decoding corrupted bytes never throws', () => {
-  fc.assert(
+test('decoding corrupted bytes never throws', async () => {
+  await fc.assert(
     fc.property(versionRange, fc.nat(), fc.nat(255), (range, at, byte) => {
       const bytes = encodeSyncRequest({ groups: [1], digest: [], ranges: [range] })
       bytes[at % bytes.length] = byte

@@ -4,10 +4,10 @@ import * as fc from '#test/support/fast-check.ts'
 import * as z from 'zod'
 import { decodeJson, encodeFrame, encodeJson, FrameSplitter } from '#mesh/wire/frames.ts'
 
-test('frames round-trip for any chunking of the stream', () => {
+test('frames round-trip for any chunking of the stream', async () => {
   const payloads = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 12 })
   const cuts = fc.array(fc.integer({ min: 1, max: 50 }), { minLength: 1, maxLength: 20 })
-  fc.assert(
+  await fc.assert(
     fc.property(payloads, cuts, (sent, sizes) => {
       const stream = Buffer.concat(sent.map((payload) => encodeFrame(payload)))
       const splitter = new FrameSplitter(300)

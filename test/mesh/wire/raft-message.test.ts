@@ -60,8 +60,8 @@ const plain = (value: unknown): unknown =>
     }),
   )
 
-test('a message round-trips', () => {
-  fc.assert(
+test('a message round-trips', async () => {
+  await fc.assert(
     fc.property(message, (sent) => {
       const received = decodeRaftMessage(encodeRaftMessage(sent))
       assert.ok(!isRefused(received))
@@ -70,8 +70,8 @@ test('a message round-trips', () => {
   )
 })
 
-test('decoding corrupted bytes never throws', () => {
-  fc.assert(
+test('decoding corrupted bytes never throws', async () => {
+  await fc.assert(
     fc.property(
       message,
       fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 }))),
@@ -85,8 +85,8 @@ test('decoding corrupted bytes never throws', () => {
   )
 })
 
-test('refuses a message that is truncated or has trailing bytes', () => {
-  fc.assert(
+test('refuses a message that is truncated or has trailing bytes', async () => {
+  await fc.assert(
     fc.property(message, (sent) => {
       const frame = encodeRaftMessage(sent)
       assert.ok(isRefused(decodeRaftMessage(frame.subarray(0, frame.length - 1))))
@@ -95,9 +95,9 @@ test('refuses a message that is truncated or has trailing bytes', () => {
   )
 })
 
-test('refuses local message kinds', () => {
+test('refuses local message kinds', async () => {
   for (const kind of ['hup', 'beat', 'propose', 'snapshot-status'] as const) {
-    const [sample] = fc.sample(message, 1)
+    const [sample] = await fc.sample(message, 1)
     assert.ok(sample)
     assert.ok(isRefused(decodeRaftMessage(encodeRaftMessage({ ...sample, kind }))))
   }

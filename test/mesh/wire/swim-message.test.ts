@@ -45,8 +45,8 @@ const sorted = (sent: SwimMessage): SwimMessage => {
   return { ...sent, updates: updates }
 }
 
-test('a message round-trips, with its updates sorted by kind', () => {
-  fc.assert(
+test('a message round-trips, with its updates sorted by kind', async () => {
+  await fc.assert(
     fc.property(message, (sent) => {
       assert.deepEqual(decodeSwimMessage(encodeSwimMessage(sent)), sorted(plain(sent)))
     }),
@@ -54,8 +54,8 @@ test('a message round-trips, with its updates sorted by kind', () => {
   )
 })
 
-test('swimSizes never underestimates the encoded size', () => {
-  fc.assert(
+test('swimSizes never underestimates the encoded size', async () => {
+  await fc.assert(
     fc.property(message, (sent) => {
       const bare = swimSizes.messageBytes({ ...sent, updates: [] })
       const updates = sent.updates.reduce((sum, one) => sum + swimSizes.updateBytes(one), 0)
@@ -65,8 +65,8 @@ test('swimSizes never underestimates the encoded size', () => {
   )
 })
 
-test('refuses invalid bytes without throwing', () => {
-  fc.assert(
+test('refuses invalid bytes without throwing', async () => {
+  await fc.assert(
     fc.property(message, fc.nat(), fc.nat(255), (sent, at, byte) => {
       const bytes = encodeSwimMessage(sent)
       bytes[at % bytes.length] = byte
@@ -79,15 +79,15 @@ test('refuses invalid bytes without throwing', () => {
   }
 })
 
-test('refuses an incarnation too high to be refuted', () => {
-  const [sent] = fc.sample(message, { numRuns: 1, seed: 1 })
+test('refuses an incarnation too high to be refuted', async () => {
+  const [sent] = await fc.sample(message, { numRuns: 1, seed: 1 })
   assert.ok(sent !== undefined)
   const high = { ...sent, sender: { ...sent.sender, incarnation: Number.MAX_SAFE_INTEGER } }
   assert.ok(isRefused(decodeSwimMessage(encodeSwimMessage(high))))
 })
 
-test('refuses member metadata that is oversized or malformed', () => {
-  const [sent] = fc.sample(message, { numRuns: 1, seed: 1 })
+test('refuses member metadata that is oversized or malformed', async () => {
+  const [sent] = await fc.sample(message, { numRuns: 1, seed: 1 })
   assert.ok(sent !== undefined)
   const valid = { name: 'n', gossipAddress: 'n:1', controlAddress: 'n:2', dataPathAddress: 'n:3' }
   const isAccepted = (changes: Partial<typeof valid>): boolean => {

@@ -62,8 +62,8 @@ test('propose replies and feed messages round-trip', () => {
   assert.deepEqual(feedCodec.decode(feedCodec.encode(part)), part)
 })
 
-test('decoding arbitrary bytes never throws', () => {
-  fc.assert(
+test('decoding arbitrary bytes never throws', async () => {
+  await fc.assert(
     fc.property(
       fc.oneof(
         fc.uint8Array(),

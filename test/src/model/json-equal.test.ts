@@ -3,8 +3,8 @@ import { test } from 'node:test'
 import * as fc from '#test/support/fast-check.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 
-test('a value equals its JSON round trip', () => {
-  fc.assert(
+test('a value equals its JSON round trip', async () => {
+  await fc.assert(
     fc.property(fc.jsonValue(), (value) => jsonEqual(value, JSON.parse(JSON.stringify(value)))),
   )
 })

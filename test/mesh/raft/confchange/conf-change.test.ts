@@ -38,8 +38,8 @@ const jointModeOf = (
   changes: ConfChange['changes'],
 ): unknown => wantsJoint({ transition, changes, context: noBytes })
 
-test('a conf change round-trips through its encoding', () => {
-  fc.assert(
+test('a conf change round-trips through its encoding', async () => {
+  await fc.assert(
     fc.property(confChange, (change) => {
       const data = encodeConfChange(change)
       assert.deepEqual(decode(data), change)
@@ -47,8 +47,8 @@ test('a conf change round-trips through its encoding', () => {
   )
 })
 
-test('decodes a version 1 change as a simple version 2 change', () => {
-  fc.assert(
+test('decodes a version 1 change as a simple version 2 change', async () => {
+  await fc.assert(
     fc.property(single, fc.uint8Array({ maxLength: 20 }), (change, bytes) => {
       const context = Uint8Array.from(bytes)
       const data = encodeConfChangeV1(change, context)
@@ -58,8 +58,8 @@ test('decodes a version 1 change as a simple version 2 change', () => {
   )
 })
 
-test('decoding arbitrary bytes never throws', () => {
-  fc.assert(
+test('decoding arbitrary bytes never throws', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), (data) => {
       for (const kind of ['conf-change', 'conf-change-v2'] as const) {
         const change = decodeConfChange({ kind, data })

@@ -18,8 +18,8 @@ const votes = fc
   .array(fc.option(fc.boolean()), { minLength: 10, maxLength: 10 })
   .map((all) => new Map(all.flatMap((vote, id) => (vote === null ? [] : [[id, vote]]))))
 
-test('the committed index is the highest one that a majority has acknowledged', () => {
-  fc.assert(
+test('the committed index is the highest one that a majority has acknowledged', async () => {
+  await fc.assert(
     fc.property(voters, indexes, (ids, acked) => {
       const committed = majorityCommitted(ids, (id) => acked[id])
       const countAcked = (index: number): number =>
@@ -51,8 +51,8 @@ test('the joint committed index is the lower of the two majorities', () => {
   )
 })
 
-test('a vote is decided exactly when the missing votes cannot change it', () => {
-  fc.assert(
+test('a vote is decided exactly when the missing votes cannot change it', async () => {
+  await fc.assert(
     fc.property(voters, votes, (ids, cast) => {
       const resultIfMissingVote = (vote: boolean): string =>
         majorityVote(ids, new Map([...ids].map((id) => [id, cast.get(id) ?? vote])))

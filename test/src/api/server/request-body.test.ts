@@ -5,8 +5,8 @@ import { measureJson } from '#api/server/request-body.ts'
 
 const measure = (text: string) => measureJson(Buffer.from(text), 64)
 
-test('counts the same entries and depth as a walk of the parsed value', () => {
-  fc.assert(
+test('counts the same entries and depth as a walk of the parsed value', async () => {
+  await fc.assert(
     fc.property(fc.json({ maxDepth: 5 }), (text) => {
       const { entries, depth } = measure(text)
       const walked = walk(JSON.parse(text))

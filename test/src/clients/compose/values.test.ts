@@ -100,7 +100,7 @@ describe('YAML', () => {
     assert.deepEqual([command, user, hostname], [['a', 'b'], 'x y z', 'h'])
   })
 
-  test('a damaged file gives diagnostics and never an exception', () => {
+  test('a damaged file gives diagnostics and never an exception', async () => {
     const file = readFileSync(
       join(import.meta.dirname, '../../../../docs/examples/notes/compose.yaml'),
       'utf8',
@@ -123,7 +123,7 @@ describe('YAML', () => {
       '{__proto__: 1}',
       '*x',
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.constantFrom(...values), junk, ({ index, 0: old }, text) => {
         const loaded = load(file.slice(0, index) + text + file.slice(index + old.length), {
           others,

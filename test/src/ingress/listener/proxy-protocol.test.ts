@@ -85,8 +85,8 @@ test('rejects a version 2 header with a bad version, command or length', () => {
   }
 })
 
-test('throws only proxy-protocol/malformed for arbitrary bytes', () => {
-  fc.assert(
+test('throws only proxy-protocol/malformed for arbitrary bytes', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.boolean(), (noise, isLine) => {
       const start = isLine ? Buffer.from('PROXY ') : Buffer.from('0d0a0d0a000d0a515549540a', 'hex')
       try {

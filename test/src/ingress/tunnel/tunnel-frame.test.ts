@@ -43,7 +43,7 @@ test('rejects an OPEN payload that is truncated or has trailing bytes', () => {
   assert.throws(() => decodeOpen(Buffer.concat([payload, Buffer.from('x')])), isMalformed)
 })
 
-test('decodes the same frames in order, however the bytes are split into chunks', () => {
+test('decodes the same frames in order, however the bytes are split into chunks', async () => {
   const frames = [
     encodeTunnelFrame(1, frameType.open, encodeOpen(open)),
     encodeTunnelFrame(0, frameType.ping, encodeCount(7)),
@@ -61,7 +61,7 @@ test('decodes the same frames in order, however the bytes are split into chunks'
       [1, frameType.fin, 0],
     ],
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.nat(bytes.length), { maxLength: 8 }), (cuts) => {
       const at = [0, ...cuts.sort((left, right) => left - right), bytes.length]
       const chunks = at.slice(1).map((end, index) => bytes.subarray(at[index], end))
@@ -88,8 +88,8 @@ for (const [name, bytes] of Object.entries(invalidHeaders)) {
   })
 }
 
-test('throws only tunnel/malformed for arbitrary frames and OPEN payloads', () => {
-  fc.assert(
+test('throws only tunnel/malformed for arbitrary frames and OPEN payloads', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (noise) => {
       for (const read of [() => decodeAll([noise]), () => decodeOpen(noise)]) {
         try {

@@ -11,9 +11,9 @@ test('counts an insertion, a deletion and a substitution as one edit each', () =
   assert.equal(closestMatch('', ['abcd', 'abc']), 'abc')
 })
 
-test('prefers an exact match to any other candidate', () => {
+test('prefers an exact match to any other candidate', async () => {
   const word = fc.string({ maxLength: 12 })
-  fc.assert(
+  await fc.assert(
     fc.property(word, word, (input, other) => closestMatch(input, [other, input]) === input),
   )
 })

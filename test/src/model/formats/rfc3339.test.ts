@@ -14,8 +14,8 @@ const dates = fc.date({
   noInvalidDate: true,
 })
 
-test('formats any date as an ISO string, and parses it back', () => {
-  fc.assert(
+test('formats any date as an ISO string, and parses it back', async () => {
+  await fc.assert(
     fc.property(dates, (date) => {
       const text = formatRfc3339(date.getTime())
       assert.equal(text, date.toISOString())

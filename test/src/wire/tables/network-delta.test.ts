@@ -31,11 +31,11 @@ test('a new service on a shared network sends only that service and its guard', 
   assert.deepEqual(table, tableOf({ c: 'z' }))
 })
 
-test('the ingress gets the same services and guards as the daemon has', () => {
+test('the ingress gets the same services and guards as the daemon has', async () => {
   const table = fc
     .dictionary(fc.constantFrom('a', 'b', 'c', 'd'), fc.constantFrom('x', 'y', null))
     .map(tableOf)
-  fc.assert(
+  await fc.assert(
     fc.property(table, table, (before, after) => {
       const delta = networkDeltaSchema.parse(diffNetworks(before, after))
       assert.deepEqual(applyNetworkDelta(before, delta), after)

@@ -70,9 +70,9 @@ test('a delta holds only the changed HTTP routes, and the other routes keep thei
   assert.equal(applyRouteDelta(before, delta).edge?.http[0], before.edge?.http[4])
 })
 
-test('a delta reproduces any list of routes in its order', () => {
+test('a delta reproduces any list of routes in its order', async () => {
   const tables = fc.array(fc.nat(15)).map(withRoutes)
-  fc.assert(
+  await fc.assert(
     fc.property(tables, tables, (before, after) => {
       const message = toIngressSchema.parse({
         kind: 'routes-changed',

@@ -49,9 +49,9 @@ test('skips the TLVs of version 2, and compresses IPv6 addresses', () => {
   assert.deepEqual(header, { kind: 'present', length: 16 + 43, source: '[2001:db8::1]:4711' })
 })
 
-test('never throws or reports a length beyond its input', () => {
+test('never throws or reports a length beyond its input', async () => {
   const start = fc.constantFrom('', 'PROXY ', 'PROXY TCP4 ', '\r\n\r\n\0\r\nQUIT\n!\x11')
-  fc.assert(
+  await fc.assert(
     fc.property(start, fc.uint8Array({ maxLength: 64 }), (head, tail) => {
       const bytes = Buffer.concat([Buffer.from(head, 'latin1'), tail])
       const header = parseProxyHeader(bytes)
