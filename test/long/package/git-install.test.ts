@@ -82,7 +82,7 @@ describe('meshd from a git URL', () => {
     const git = `git --git-dir ${dir}/meshd.git --work-tree ${productRoot}`
     await run(`git init --quiet --bare ${dir}/meshd.git; ${git} add --all
       ${git} -c user.name=test -c user.email=test@example.com commit --quiet --message test`)
-    assert.match(await run('node --version'), /^v20\./)
+    assert.equal(await run('node --version'), `v${oldestNode}`)
   })
   after(() => rmSync(dir, { recursive: true, force: true }))
 
