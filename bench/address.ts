@@ -54,7 +54,11 @@ function startKeepalived(world: AddressLan, number: number): AsyncDisposable {
   const [file, ...args] = [...world.host(number).prefix, pathOf('keepalived') ?? 'keepalived']
   const child = spawn(file, [...args, '--dont-fork', '--vrrp', ...files], { stdio: 'ignore' })
   const exited = once(child, 'exit')
-  return { [Symbol.asyncDispose]: async () => void (child.kill() && (await exited)) }
+  return {
+    [Symbol.asyncDispose]: async () => {
+      if (child.kill()) await exited
+    },
+  }
 }
 
 /** To all other machines, a node without its cable looks the same as one without power. */

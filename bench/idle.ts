@@ -153,7 +153,9 @@ async function startCluster(
     const name = `n${at + 1}`
     return new SwarmEngine({ name, address: `${block}.${at + 1}`, host, dir: `${prefix}${name}` })
   })
-  scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
+  scope.defer(async () => {
+    await Promise.all(engines.map((engine) => engine.stop()))
+  })
   await Promise.all(engines.map((engine) => engine.start()))
   const counter = `${prefix}.cjs`
   writeFileSync(counter, programCounter)

@@ -92,7 +92,9 @@ async function start(scope: AsyncDisposableStack, sandbox: Sandbox) {
       kind: kinds[at] ?? 'system',
     })
   })
-  scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
+  scope.defer(async () => {
+    await Promise.all(engines.map((engine) => engine.stop()))
+  })
   const [builder] = engines
   assert.ok(builder)
   const where = { on: builder.host, address: `${block}.1`, dir: sandbox.makeFolder('registry') }

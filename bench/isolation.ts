@@ -175,7 +175,9 @@ async function startCluster(
       dir: join(sandbox.folder, name),
     })
   })
-  scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
+  scope.defer(async () => {
+    await Promise.all(engines.map((engine) => engine.stop()))
+  })
   await Promise.all(engines.map((engine) => engine.start()))
   for (const host of lan.hosts) useCubic(host)
 

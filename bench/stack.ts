@@ -95,7 +95,9 @@ async function startEngines(scope: AsyncDisposableStack, dir: string): Promise<S
     const address = `${block}.${at + 11}`
     return new SwarmEngine({ name, address, host, dir: join(dir, name), kind: 'current' })
   })
-  scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
+  scope.defer(async () => {
+    await Promise.all(engines.map((engine) => engine.stop()))
+  })
   await Promise.all(engines.map((engine) => engine.start()))
   return engines
 }

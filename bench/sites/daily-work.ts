@@ -102,7 +102,9 @@ export async function deployUnchanged(node: SiteNode): Promise<void> {
 /** Removes the stack `new`, and waits until its routes and the engine's network are gone. */
 export async function undeploy(node: SiteNode): Promise<void> {
   // Swarm may refuse to remove a network whose tasks are still stopping.
-  await until(async () => void (await runClient(node, 'stack', 'rm', 'new')))
+  await until(async () => {
+    await runClient(node, 'stack', 'rm', 'new')
+  })
   await until(async () => {
     await node.visitors.visit(webHost, redirectedPath, 404)
     assert.equal(await node.engine.docker('network', 'ls', '-q', '-f', 'name=new_default'), '')

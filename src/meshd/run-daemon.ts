@@ -305,7 +305,9 @@ function startControlPlane(context: AfterMesh) {
   const floating = scope.use(
     new FloatingAddresses({ node, store, clock, log, publishAddr, host: systemAddressHost() }),
   )
-  scope.defer(() => void (context.stopRequest().leaveRunning && floating.detach()))
+  scope.defer(() => {
+    if (context.stopRequest().leaveRunning) floating.detach()
+  })
   const peers = connectPeers({ ...shared, detours }, scope)
   const usage = createUsage(shared, runtime === 'docker' ? docker : null)
   const leader = scope.use(

@@ -128,7 +128,9 @@ export class TaskSessions {
       // The engine goes on copying after a task has stopped, when a move or a restore may have its data.
       const isStopped = (): boolean => taskById(deps.view().catalog, task.id)?.isRunnable !== true
       if (isStopped()) throw taskNotRunning()
-      const unwatch = deps.watchView(() => void (isStopped() && socket.destroy()))
+      const unwatch = deps.watchView(() => {
+        if (isStopped()) socket.destroy()
+      })
       closed.addEventListener('abort', unwatch)
     }
 
@@ -187,7 +189,11 @@ export class TaskSessions {
   }
 
   #relay(client: Socket, upstream: Socket): void {
-    if (client.destroyed || upstream.destroyed) return void [client.destroy(), upstream.destroy()]
+    if (client.destroyed || upstream.destroyed) {
+      client.destroy()
+      upstream.destroy()
+      return
+    }
     client.write(switchingProtocols)
     client.once('close', () => upstream.destroy())
     upstream.once('close', () => client.destroySoon())

@@ -154,7 +154,9 @@ export interface StartState {
 export function settingWarnings(startup: Startup, state: StartState): string[] {
   const { config, saved, name, runtime, address, isLocalAddress } = startup
   const warnings: string[] = []
-  const warnIf = (applies: boolean, text: string): void => void (applies && warnings.push(text))
+  const warnIf = (applies: boolean, text: string): void => {
+    if (applies) warnings.push(text)
+  }
 
   warnIf(
     runtime === 'process' && 'dockerSocket' in config.explicit,

@@ -151,7 +151,9 @@ async function writeAsOwner(
     void writes.run(() => file.writev(batch.map(({ chunk }) => chunk))).then(() => done(), done)
   const sink = new Writable({ highWaterMark: 2 ** 20, writev })
   // `pipeline` would wait for ever for an HTTP/2 stream that was closed while the file was being opened.
-  const onClose = (): void => void (body.readableEnded || sink.destroy())
+  const onClose = (): void => {
+    if (!body.readableEnded) sink.destroy()
+  }
   if (body.once('close', onClose).destroyed) onClose()
   await finished(body.pipe(sink))
   if ((await file.stat()).size !== bytes) throw new Error('the upload was cut')

@@ -65,7 +65,10 @@ function filteredRepository(repository: Repository, hidden: ReadonlySet<string>)
     const close = (): void => void session[Symbol.asyncDispose]()
     if (signal.aborted) close()
     else signal.addEventListener('abort', close)
-    session.onClose(() => void [ours.destroy(), theirs.destroy()])
+    session.onClose(() => {
+      ours.destroy()
+      theirs.destroy()
+    })
     serveRequests(
       ours,
       (request, head) => handle(request, head, session),

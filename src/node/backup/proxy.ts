@@ -203,7 +203,11 @@ class ProxySession {
 
   /** Serves requests until the stream closes, the target's session ends or the permit is withdrawn. */
   serve(stream: Duplex): void {
-    if (stream.destroyed || stream.readableEnded) return void [stream.destroy(), this.#close()]
+    if (stream.destroyed || stream.readableEnded) {
+      stream.destroy()
+      void this.#close()
+      return
+    }
     const { node, clock } = this.#deps
     const end = (): void => void stream.destroy()
     let leaderlessChecks = 0

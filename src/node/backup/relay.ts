@@ -183,7 +183,9 @@ function download(
   const passed = pick(response, ['content-length', 'content-range', 'content-type'])
   request.respond({ ':status': Number(response[':status']), ...passed })
 
-  const requireEnd = (): void => void (upstream.readableEnded || respondEmpty(request, 502))
+  const requireEnd = (): void => {
+    if (!upstream.readableEnded) respondEmpty(request, 502)
+  }
   if (method === 'HEAD') upstream.resume()
   else if (upstream.destroyed && !upstream.readableEnded) requireEnd()
   else upstream.once('close', requireEnd).pipe(request)
@@ -202,7 +204,9 @@ function upload(request: ServerHttp2Stream, upstream: ClientHttp2Stream): void {
     bytes = 0
     upstream.write(batch, (error) => (error ? done(error) : write(chunk.subarray(copied), _, done)))
   }
-  const final = (): void => void (request.closed || upstream.end(batch.subarray(0, bytes)))
+  const final = (): void => {
+    if (!request.closed) upstream.end(batch.subarray(0, bytes))
+  }
   request.pipe(new Writable({ write, final }).on('error', () => {}))
 }
 

@@ -386,7 +386,10 @@ export class Restic {
       if (!(await hasNoDuplicates())) await this.#run(['check', '--read-data'], silent)
     }
 
-    if (!isFull) return void (await this.#run(forget, cached))
+    if (!isFull) {
+      await this.#run(forget, cached)
+      return
+    }
     const inPlace = '--max-repack-size=0'
     await this.#run([...forget, inPlace], cached)
     if (ids.length === 0) return

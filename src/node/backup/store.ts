@@ -159,10 +159,9 @@ export class BackupStore implements Disposable {
     const isNew = (await mkdir(folder, { recursive: true, mode: 0o700 })) !== undefined
     const isFirstUse = !this.#taken.has(folder)
     // A disk that is read-only still allows restores.
-    await this.#taken.getOrInsertComputed(
-      folder,
-      async () => void (isNew || (await removeRemains(folder).catch(() => {}))),
-    )
+    await this.#taken.getOrInsertComputed(folder, async () => {
+      if (!isNew) await removeRemains(folder).catch(() => {})
+    })
     await requireReadableConfig(folder)
     // A folder that was created again belongs to root.
     if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)

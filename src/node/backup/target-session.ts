@@ -108,7 +108,10 @@ export class TargetSession implements AsyncDisposable {
     this.#session = connect('http://target', { ...sessionOptions, createConnection: () => stream })
     this.#session.on('error', () => {})
     // After a reset during a write, the session waits for ever for its socket to finish, and never closes.
-    stream.once('end', () => void [this.#session.destroy(), stream.destroy()])
+    stream.once('end', () => {
+      this.#session.destroy()
+      stream.destroy()
+    })
     widenWindow(this.#session)
   }
 

@@ -192,7 +192,9 @@ export class NodeStreams implements Disposable {
       using waiting = new DisposableStack()
       // The peer sends nothing before the response.
       waiting.defer(this.#watch(peer, () => null, socket))
-      const beat = (): void => void (socket.writableLength === 0 && socket.write(processing))
+      const beat = (): void => {
+        if (socket.writableLength === 0) socket.write(processing)
+      }
       beat()
       waiting.defer(this.#deps.clock.every(heartbeatMs, beat))
       const receive = await handler({ peer, params, signal: closed.signal })

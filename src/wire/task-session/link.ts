@@ -27,7 +27,9 @@ export function destroyWhenSilent(socket: Socket, clock: Clock): void {
 /** Pings the other end of a session, and ends the session when that end closes. */
 export function superviseSession(session: Http2Session, socket: Socket, clock: Clock): void {
   socket.setNoDelay(true).once('end', () => socket.destroy())
-  const ping = (): void => void (session.destroyed || session.ping(() => {}))
+  const ping = (): void => {
+    if (!session.destroyed) session.ping(() => {})
+  }
   // Each stream reports the error of its session.
   session.on('error', () => {}).once('close', clock.every(pingPeriodMs, ping))
   session.once(

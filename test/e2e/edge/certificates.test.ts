@@ -85,7 +85,9 @@ before(async () => {
     assert.ok(code === 0 || /is taken|exists/.test(stderr), stderr)
   })
   for (const node of cluster.daemons) {
-    await until(async () => void (await fetch(`http://${node.address}:${validationPorts.http}`)))
+    await until(async () => {
+      await fetch(`http://${node.address}:${validationPorts.http}`)
+    })
   }
 })
 after(() => scope.disposeAsync())

@@ -14,7 +14,9 @@ export async function addFirewall(
   const chain = `chain c { type filter hook ${hook} priority -20; ${rules.join('; ')}; }`
   await onHost(machine, `echo 'table inet fault { ${chain}; }' | nft -f -`)
   return {
-    [Symbol.asyncDispose]: async () => void (await onHost(machine, 'nft delete table inet fault')),
+    [Symbol.asyncDispose]: async () => {
+      await onHost(machine, 'nft delete table inet fault')
+    },
   }
 }
 

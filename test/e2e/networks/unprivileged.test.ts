@@ -77,7 +77,9 @@ test('a node in an unprivileged container runs overlay networks', { skip }, asyn
     await create('proxy', 'n2', '--mount', 'type=bind,src=/var/run/docker.sock,dst=/api.sock')
     await expectOutput('proxy', 'stat -c %F /api.sock', 'socket')
     // The relay ends with its socket.
-    scope.defer(async () => void (await sh(container, 'rm -r /run/meshd-relay-*')))
+    scope.defer(async () => {
+      await sh(container, 'rm -r /run/meshd-relay-*')
+    })
   })
 
   await t.test('a connection wakes a service on the other node', async () => {

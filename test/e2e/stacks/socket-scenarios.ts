@@ -57,7 +57,9 @@ async function runClient(fixture: EngineFixture, name: string, ...flags: string[
       waitFor(`${name} sees the swarm as ${state}`, async () => {
         return (await engine.docker('exec', name, ...info)) === state
       }),
-    [Symbol.asyncDispose]: async () => void (await engine.docker('rm', '-f', name)),
+    [Symbol.asyncDispose]: async () => {
+      await engine.docker('rm', '-f', name)
+    },
   }
 }
 

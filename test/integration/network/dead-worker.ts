@@ -25,7 +25,12 @@ execSync(`ip tuntap add ${device} mode tap multi_queue vnet_hdr && ip link set $
 const options = { dataPathPort: 4789, isShared: false, maxFlows: 1 }
 const threads = new WorkerThreads(1, process.argv[2] as Engine, options)
 let reports = 0
-const worker = threads.spawn({ onMessage: () => void reports++, onExit: () => {} })
+const worker = threads.spawn({
+  onMessage: () => {
+    reports++
+  },
+  onExit: () => {},
+})
 worker.post({ kind: 'networks', table: { version: 1, self: testNodes.self, networks: [network] } })
 await waitForQueues(1)
 // The kernel shows the queue before the event loop owns it. A later report shows that this turn has ended.

@@ -617,7 +617,9 @@ test('a link in place of the arriving copy does not become the volume', async ()
   pair.begin('a', { Cause: 'restore', Source: backup })
   assert.match(await pair.reach('failed'), /is not a folder/)
   pair.abort()
-  pair.onRequest = (step) => void (step === 'stop' && replaceByLink(pair.paths('b').incoming))
+  pair.onRequest = (step) => {
+    if (step === 'stop') replaceByLink(pair.paths('b').incoming)
+  }
   pair.begin('b')
   await pair.reach('copied')
   pair.enter('stopping')

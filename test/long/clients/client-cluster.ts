@@ -43,7 +43,9 @@ export async function startClientCluster(scope: AsyncDisposableStack): Promise<C
     const host = lan.hosts[at] ?? assert.fail()
     return new LanEngine({ name, host, dir: join(dir, name), flags, kind })
   })
-  scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
+  scope.defer(async () => {
+    await Promise.all(engines.map((engine) => engine.stop()))
+  })
   await Promise.all(engines.map((engine) => engine.start()))
   const daemons = scope.use(new DaemonCluster(net, { runtime: 'docker' }))
   const start = async (role: 'manager' | 'worker', engine = engines[0]): Promise<ClientNode> => {

@@ -45,7 +45,9 @@ export async function startSides(scope: AsyncDisposableStack): Promise<Side[]> {
     return new LanEngine({ name, host: lan.hosts[at] as LanHost, dir, flags, kind: 'current' })
   }) as [LanEngine, LanEngine]
   scope.use(cluster)
-  scope.defer(async () => void (await Promise.all([own.stop(), other.stop()])))
+  scope.defer(async () => {
+    await Promise.all([own.stop(), other.stop()])
+  })
   await Promise.all([own.start(), other.start()])
 
   const systemd = join(cluster.dir, 'systemd')

@@ -87,7 +87,8 @@ for (const engine of ['io_uring', 'epoll']) {
       await using scope = new AsyncDisposableStack()
       const { lan, cluster, hosts } = setUp(scope, 'mtu', 2)
       const [cloud, home] = hosts
-      void new NatRouter(lan, 2, { inside: '192.168.1.2', outside: `${net}.20` })
+      // oxlint-disable-next-line no-new -- Its constructor starts it.
+      new NatRouter(lan, 2, { inside: '192.168.1.2', outside: `${net}.20` })
       // Without segmentation offload, the rule sees packets as a real link would.
       for (const host of [cloud, home]) await sh(host, 'ip link set eth0 gso_max_segs 1')
       // One engine loses the packets to the worker, and the other those from it.

@@ -33,7 +33,9 @@ async function refuseClients({ cluster }: SoakRounds, repairs: AsyncDisposableSt
   const rule = `ip saddr ${clientAddress} tcp dport 8080 reject with tcp reset`
   const chain = `chain arriving { type filter hook prerouting priority 0; ${rule}; }`
   await machine.run('nft', `table ip planted { ${chain}; }`)
-  repairs.defer(async () => void (await machine.run('nft', 'delete table ip planted')))
+  repairs.defer(async () => {
+    await machine.run('nft', 'delete table ip planted')
+  })
 }
 
 const damages: Record<SoakCheck, PlantedDamage> = {
@@ -45,7 +47,9 @@ const damages: Record<SoakCheck, PlantedDamage> = {
     async plant(rounds, repairs) {
       const { engine } = await findHome(rounds)
       await engine.docker('run', '-d', '--name=twin', '--volume=shop_data:/data', image)
-      repairs.defer(async () => void (await engine.docker('rm', '-f', 'twin')))
+      repairs.defer(async () => {
+        await engine.docker('rm', '-f', 'twin')
+      })
     },
     expected: /locked volume/,
   },
@@ -74,7 +78,9 @@ const damages: Record<SoakCheck, PlantedDamage> = {
       const rules = 'tcp dport 7946 drop; tcp sport 7946 drop'
       const chain = `chain arriving { type filter hook prerouting priority 0; ${rules}; }`
       await machine.run('nft', `table ip planted { ${chain}; }`)
-      repairs.defer(async () => void (await machine.run('nft', 'delete table ip planted')))
+      repairs.defer(async () => {
+        await machine.run('nft', 'delete table ip planted')
+      })
       await operator.run(
         'service update -d --label-add mesh.route.redirect-from=www.shop-web.test shop_web',
       )

@@ -194,7 +194,10 @@ export class EngineSession implements ContainerEngine {
       mark: (name, marker) => this.#call(() => disk.mark(name, marker)),
       confirm: (name) => this.#call(() => disk.confirm(name)),
       setAside: (name) => this.#call(() => disk.setAside(name)),
-      watch: (listener) => disk.watch((name) => void (this.#isStopped || listener(name))),
+      watch: (listener) =>
+        disk.watch((name) => {
+          if (!this.#isStopped) listener(name)
+        }),
     }
   }
 
@@ -249,7 +252,9 @@ export class EngineSession implements ContainerEngine {
     if (this.#isStopped) return new Promise(() => {})
     return new Promise((resolve, reject) => {
       this.#engine.run(act).then(
-        (result) => void (this.#isStopped || resolve(result)),
+        (result) => {
+          if (!this.#isStopped) resolve(result)
+        },
         (error: unknown) => {
           if (!this.#isStopped) reject(error)
         },

@@ -130,7 +130,9 @@ export class BackupWorld {
   #start(at: number): void {
     const { cluster } = this
     const self = cluster.node(at)
-    const whileAlive = (action: () => void) => (): void => void (daemon.isAlive && action())
+    const whileAlive = (action: () => void) => (): void => {
+      if (daemon.isAlive) action()
+    }
     const clock: Clock = {
       nowMs: () => this.clock.nowMs(),
       monotonicMs: () => this.clock.monotonicMs(),
@@ -179,7 +181,8 @@ export class BackupWorld {
       }
       return null
     }
-    void new BackupRunner({
+    // oxlint-disable-next-line no-new -- Its constructor starts it.
+    new BackupRunner({
       self,
       clusterId: 'ours',
       catalog: () => ({ list, get: () => undefined }) as unknown as CatalogReader,

@@ -141,7 +141,9 @@ export class EngineFixture implements AsyncDisposable {
       if (at === 1) flags.push('--node-generic-resource=gpu=a', '--node-generic-resource=gpu=b')
       return new LanEngine({ name, host, dir: join(dir, name), flags, kind })
     })
-    scope.defer(async () => void (await Promise.all(engines.map((engine) => engine.stop()))))
+    scope.defer(async () => {
+      await Promise.all(engines.map((engine) => engine.stop()))
+    })
     await Promise.all([registries.start(), ...engines.map((engine) => engine.start())])
     await engines[0]?.docker('run', '-d', '--name', 'bystander', 'busybox', 'sleep', '3600')
     const initialContents = await Promise.all(engines.map(contentsOf))

@@ -34,7 +34,9 @@ export class TemporaryTag implements Disposable {
 
     let removed: Promise<unknown> | undefined
     this.#remove = () => (removed ??= tagged.then(untag, () => {}))
-    this.#scope.defer(async () => void (await this.#remove?.()))
+    this.#scope.defer(async () => {
+      await this.#remove?.()
+    })
   }
 
   /** Runs a command that Ctrl-C does not end, because it would then be unknown whether the tag exists. */

@@ -181,10 +181,8 @@ export class ObjectImporter {
           }
           const { ID, Version, Spec: current } = await client.call('GET /nodes/{}', member.ID)
           const body = { ...current, Labels: { ...Labels, ...current.Labels } }
-          return void (await client.call('POST /nodes/{}/update', ID, {
-            query: { version: Version.Index },
-            body,
-          }))
+          const query = { version: Version.Index }
+          await client.call('POST /nodes/{}/update', ID, { query, body })
         }),
       )
     }

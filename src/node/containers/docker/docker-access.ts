@@ -227,7 +227,10 @@ export class DockerAccess implements CreatedAccess {
       const { ExitCode, Pid } = await calls.run((abortSignal) => exec.inspect({ abortSignal }))
       if (ExitCode !== null) return
       // The runtime makes the command the leader of a process group.
-      if (Pid > 0) return void ((await this.#contains(Pid)) && process.kill(-Pid, 'SIGHUP'))
+      if (Pid > 0) {
+        if (await this.#contains(Pid)) process.kill(-Pid, 'SIGHUP')
+        return
+      }
       await sleep(clock, backoffMs(poll, 10, 1000))
     }
   }

@@ -136,7 +136,10 @@ export class LogDeduplicator {
 
   add({ at, stream }: LogLine): void {
     const same = this.#lines.findLast((line) => line.at === at && line.stream === stream)
-    if (same !== undefined) return void same.messages++
+    if (same !== undefined) {
+      same.messages++
+      return
+    }
     this.#count++
     this.#lines.push({ at, stream, messages: 1 })
     if (this.#lines.length > 2 * maxDisorder) this.#lines.shift()

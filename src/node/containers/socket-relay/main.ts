@@ -46,7 +46,9 @@ await listen()
 server.on('error', () => {})
 
 const inode = inodeOfSocket()
-const exitIfReplaced = (): void => void (inodeOfSocket() === inode || process.exit(0))
+const exitIfReplaced = (): void => {
+  if (inodeOfSocket() !== inode) process.exit(0)
+}
 try {
   watch(listenPath, exitIfReplaced).on('error', exitIfReplaced)
   setInterval(exitIfReplaced, fileCheckPeriodMs.watched)
@@ -57,7 +59,10 @@ process.stdout.on('error', () => {}).write('listening\n')
 if (predecessor > 0) retirePredecessor(predecessor)
 
 async function listen(): Promise<void> {
-  if (predecessor > 0) return void (await once(server.listen({ fd: inheritedFd }), 'listening'))
+  if (predecessor > 0) {
+    await once(server.listen({ fd: inheritedFd }), 'listening')
+    return
+  }
   // Closing a server removes the path that it was bound to, which a successor still needs.
   const boundPath = join(dirname(listenPath), `r${process.pid}`)
   if (!(await listenOnPath(server, boundPath))) process.exit(1)

@@ -22,7 +22,8 @@ const managers = () => names.map(idOf)
 async function startCluster(): Promise<ConsensusCluster> {
   const cluster = await ConsensusCluster.bootstrap(names, { reachable: ['wes'] })
   for (const { consensus, host } of cluster.managers.values()) {
-    void new CatalogFeed({
+    // oxlint-disable-next-line no-new -- Its constructor starts it.
+    new CatalogFeed({
       transport: host.transport,
       policy: testPolicy,
       clock: cluster.clock,

@@ -265,7 +265,12 @@ test('removes only a worker, and only if it is down or force is set', async () =
 
 test('a worker can leave, and a manager only with force', async () => {
   let leaveCount = 0
-  const membership = { leave: async () => void leaveCount++, recover: async () => '' }
+  const membership = {
+    leave: async () => {
+      leaveCount++
+    },
+    recover: async () => '',
+  }
   {
     await using server = await startApi({ membership })
     const refused = await server.call('POST', '/swarm/leave')

@@ -56,9 +56,9 @@ async function loseCluster(
 test('volumes arrive before services and targets last, with the new address and credentials', async () => {
   await using cluster = await loseCluster()
   const kinds: string[] = []
-  cluster.api.mesh.watchCatalog(
-    ({ reset, upserts }) => void (reset || kinds.push(...upserts.map(({ kind }) => kind))),
-  )
+  cluster.api.mesh.watchCatalog(({ reset, upserts }) => {
+    if (!reset) kinds.push(...upserts.map(({ kind }) => kind))
+  })
   const { json } = await cluster.recover({ Address, Password: password })
   assert.partialDeepStrictEqual(json, {
     Volumes: [{ Name: 'data', NodeID: cluster.node(0) }],

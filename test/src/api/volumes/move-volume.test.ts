@@ -20,7 +20,9 @@ function runUntil(
   line: RegExp,
   change: (body: Volume) => Volume,
 ): ReturnType<typeof meshctl> {
-  const onOutput = (text: string): void => void (line.test(text) && edit(cluster, change))
+  const onOutput = (text: string): void => {
+    if (line.test(text)) edit(cluster, change)
+  }
   return meshctl(cluster.api.socketPath, args, { onOutput, speedup: 4 })
 }
 

@@ -42,7 +42,9 @@ function openNode() {
           permit: each.permit,
           ackedBytes: state.checks * (each.bytesPerCheck ?? 0),
           node: each.node ?? null,
-          reset: () => void (open.delete(each) && state.ended.push(each.name)),
+          reset: () => {
+            if (open.delete(each)) state.ended.push(each.name)
+          },
         }))
       },
       notifyPeers: () => {},

@@ -63,9 +63,10 @@ test('a health check that is always due only delays the pause', async () => {
   assert.deepEqual([calls.slice(-4), exitCode], [thawed, 0])
 })
 
+const startsAt = (intervalMs: number, times: number[]) =>
+  times.filter((nowMs) => isHealthCheckStarting(checkedAt(0, intervalMs), nowMs))
+
 test('a health check counts as starting from just before it is due until its process runs', () => {
-  const startsAt = (intervalMs: number, times: number[]) =>
-    times.filter((nowMs) => isHealthCheckStarting(checkedAt(0, intervalMs), nowMs))
   assert.deepEqual(startsAt(2000, [0, 1400, 1600, 2000, 3400, 3600]), [1600, 2000, 3400])
   assert.deepEqual(startsAt(200, [0, 90, 110]), [110])
   assert.deepEqual(startsAt(0, [2000, 30_000]), [30_000])

@@ -39,7 +39,9 @@ async function run(faults: Record<string, FaultCode>, isStale = false, reason = 
     }
     const snapshot = { id: ids[folder], timeMs: 0, tags: ['cluster=us', 'run=now'] }
     return {
-      prepare: async () => void (isStale && delete faults[`forget ${folder}`]),
+      prepare: async () => {
+        if (isStale) delete faults[`forget ${folder}`]
+      },
       snapshots: ({ onUnreadable }: { onUnreadable: (id: string, reason: string) => void }) =>
         call('list', () => {
           if (faults[`load ${folder}`] === undefined) return [snapshot]

@@ -24,7 +24,9 @@ class Harness {
       path: '/data',
       freeBytes: () => Promise.resolve(this.freeMib * mebibyte),
       probe: () => this.probe(),
-      fillReserve: () => Promise.resolve(void this.fills++),
+      fillReserve: async () => {
+        this.fills++
+      },
     },
     stallError: () => this.stall,
     onChange: (fault) => this.reports.push(fault?.kind ?? null),

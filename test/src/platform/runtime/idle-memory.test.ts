@@ -9,7 +9,9 @@ test('a small heap is collected once when idle after the start, and again after 
   let heapBytes = 1
   let residentBytes = 2 ** 25
   let collections = 0
-  const collect = (): void => void collections++
+  const collect = (): void => {
+    collections++
+  }
   const thread = {
     cpuMs: () => cpuMs,
     heapBytes: () => heapBytes,

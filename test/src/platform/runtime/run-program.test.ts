@@ -25,7 +25,9 @@ for (const isBrief of [false, true]) {
 
   test(`${kind} gets its input and only its own variables, and reports its end`, async (t) => {
     process.env['RUN_PROGRAM_SECRET'] = 'inherited'
-    t.after(() => void delete process.env['RUN_PROGRAM_SECRET'])
+    t.after(() => {
+      delete process.env['RUN_PROGRAM_SECRET']
+    })
     const script = 'cat; echo "$LC_ALL $A$RUN_PROGRAM_SECRET $PWD"; echo wrong >&2; exit 3'
     const options = { isBrief, input: ['a', Buffer.from('b ')], env: { A: 'own' }, cwd: '/' }
     assert.deepEqual(await runProgram('sh', ['-c', script], options), {

@@ -49,6 +49,7 @@ const failingTasks = computed(() => {
     failingSlots(service, tasksByServiceId.value.get(service.ID) ?? [], Date.now()),
   )
   // The rates arrive every few seconds, so a task that has recovered loses its mark in time.
+  // oxlint-disable-next-line typescript/no-meaningless-void-operator -- Reading a signal subscribes to it.
   if (slots.length > 0) void stats.value
   return slots.flatMap(({ current }) => current?.ID ?? []).join()
 })

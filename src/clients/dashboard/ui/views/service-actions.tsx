@@ -106,7 +106,9 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
   // An Enter that was pressed twice must not accept a risk.
   const cancel = useRef<HTMLButtonElement>(null)
   const hasRisks = (plan?.Risks.length ?? 0) > 0
-  useLayoutEffect(() => void (hasRisks && cancel.current?.focus()), [hasRisks])
+  useLayoutEffect(() => {
+    if (hasRisks) cancel.current?.focus()
+  }, [hasRisks])
 
   const isDone = warnings !== undefined
   const onSubmit = (event: Event): void => {
