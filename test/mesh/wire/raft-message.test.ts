@@ -97,7 +97,7 @@ test('refuses a message that is truncated or has trailing bytes', async () => {
 
 test('refuses local message kinds', async () => {
   for (const kind of ['hup', 'beat', 'propose', 'snapshot-status'] as const) {
-    const [sample] = await fc.sample(message, 1)
+    const [sample] = await fc.sample(message, { numRuns: 1 })
     assert.ok(sample)
     assert.ok(isRefused(decodeRaftMessage(encodeRaftMessage({ ...sample, kind }))))
   }

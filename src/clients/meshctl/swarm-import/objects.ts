@@ -182,7 +182,7 @@ export class ObjectImporter {
           const { ID, Version, Spec: current } = await client.call('GET /nodes/{}', member.ID)
           const body = { ...current, Labels: { ...Labels, ...current.Labels } }
           const query = { version: Version.Index }
-          await client.call('POST /nodes/{}/update', ID, { query, body })
+          return client.call('POST /nodes/{}/update', ID, { query, body })
         }),
       )
     }
