@@ -68,13 +68,15 @@ describe('npm run package -- --all', () => {
     assert.match(output, /^# pass 4\n# fail 0$/m)
   })
 
-  // `struct epoll_event` has another size there. The emulator lacks the TCP_INFO that `ackedBytes` reads.
+  // `struct epoll_event` has another size there. The emulator lacks TCP_INFO, from which `ackedBytes` and
+  // `resetAfterFlush` learn what the peer has acknowledged.
   test("the loop's contract passes on epoll with the arm64 package's Node", async () => {
     const output = await run(`
       dpkg-deb --extract meshd_*_arm64.deb contract
       MESHD_INGRESS_ENGINE=epoll qemu-aarch64-static -L /usr/aarch64-linux-gnu \
         contract/usr/lib/meshd/current/libexec/node --no-warnings --test-reporter=tap \
-        --test-skip-pattern='^ackedBytes ' ${productRoot}/test/src/platform/io/ring-loop/ring-loop.test.ts`)
+        --test-skip-pattern='^(ackedBytes|resetAfterFlush waits) ' \
+        ${productRoot}/test/src/platform/io/ring-loop/ring-loop.test.ts`)
     assert.match(output, /^# pass [1-9]\d+\n# fail 0$/m)
   })
 
