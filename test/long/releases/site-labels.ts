@@ -28,8 +28,10 @@ export async function assertRefused(
   assert.deepEqual([code, answers], [7, [working]], `${output}\n${firstFailures}`)
   // With Traefik's labels the old task has stopped, so its visitors wait.
   const limit = file.includes('traefik.enable') ? 20 : 60
-  assert.match(err, new RegExp(`refused for ${limit} s .*mesh\\.update\\.deadline`))
-  assert.match(err, new RegExp(`got status ${status}, but 200 from the old version`))
+  // Without the task's output, which is so long that a failed assertion would cut off the verdict.
+  const verdict = err.replaceAll(/^ {2}\| .*\n/gm, '')
+  assert.match(verdict, new RegExp(`refused for ${limit} s .*mesh\\.update\\.deadline`))
+  assert.match(verdict, new RegExp(`got status ${status}, but 200 from the old version`))
 
   const seconds = ((visits.at(-1)?.atMs ?? 0) - (visits[0]?.atMs ?? 0)) / 1000
   return `rolled back after ${Math.round(seconds)} s and ${visits.length} requests`
