@@ -227,6 +227,12 @@ test('stacks on one network are kept apart', { skip }, async (t) => {
       await ctl('node update --availability drain n3')
       await soon(async () => assert.equal(await n3.docker('ps', '-q'), ''))
       await ctl('service scale shop_api=2')
+      // The other tasks may still be stopping.
+      for (const engine of [n1, n2]) {
+        await soon(async () =>
+          assert.match(await engine.docker('ps', '-qf', 'name=shop_api'), /^\w+\s*$/),
+        )
+      }
 
       const lines = (await ctl('service logs --raw shop_client')).trim().split('\n')
       assert.deepEqual(new Set(lines), new Set(['ok']))
