@@ -53,7 +53,8 @@ export async function setUpLaptop(lan: DebianLan, laptop: DebianHost): Promise<v
   const node = relative(lan.share, await unpackNode(oldestNode, lan.share))
   const npm = join(realpathSync(which.sync('npm')), '../..')
   cpSync(npm, join(lan.share, 'npm'), { recursive: true })
-  await laptop.run(`cp ${node}/node /usr/bin/; ln -s $PWD/npm/bin/npm-cli.js /usr/bin/npm
+  await laptop.run(`apt-get install -y libatomic1
+    cp ${node}/node /usr/bin/; ln -s $PWD/npm/bin/npm-cli.js /usr/bin/npm
     npm config set offline=true
     install -D -m 600 key ~/.ssh/id_ed25519; cp ssh_config ~/.ssh/config`)
 }
