@@ -205,11 +205,8 @@ describe('meshctl node add', { skip: hostsUnavailable('ssh', 'docker') ?? false 
     assert.doesNotMatch(await laptop.run('meshctl context ls; docker context ls'), /^meshd /m)
   })
 
-  test('a purged machine is added again, but not with data that is too old', async () => {
+  test('a purged machine is added again, also with the data directory of an earlier release', async () => {
     await h(3).run('mkdir /var/lib/meshd; echo 1.0.0 >/var/lib/meshd/version')
-    await assertFails(add('ops@h3'), 1, /meshd 1.0.0 wrote[^]*move that directory away/)
-
-    await h(3).run('rm -r /var/lib/meshd')
     assert.match(await laptop.run(add('ops@h3')), /1 manager and 0 workers/)
   })
 })
