@@ -32,6 +32,30 @@ async function transferLeadership(cluster: RaftCluster): Promise<void> {
   await cluster.runUntil(() => (cluster.leader ?? former) !== former)
 }
 
+// These come first, or a pass would also pay for collecting the large cluster.
+for (const { passMs, isElected } of [
+  { passMs: 200, isElected: false },
+  { passMs: 1200, isElected: true },
+]) {
+  test(`a pass of ${passMs} ms causes ${isElected ? 'an' : 'no'} election`, async () => {
+    using cluster = new RaftCluster()
+    await cluster.start(10)
+    let slowPasses = 1
+    cluster.createReconciler = () =>
+      new (class extends Reconciler {
+        override pass(...input: Parameters<Reconciler['pass']>) {
+          const endMs = threadCpuMs() + (slowPasses-- > 0 ? passMs : 0)
+          while (threadCpuMs() < endMs);
+          return super.pass(...input)
+        }
+      })()
+    const term = cluster.term + 1
+    await transferLeadership(cluster)
+    await cluster.runUntilQuiet()
+    assert.equal(cluster.term > term, isElected)
+  })
+}
+
 test('100,000 tasks on 1,000 nodes cause no election, through changes of leader and the loss of 100 nodes', async (t) => {
   using cluster = new RaftCluster()
   await cluster.start(1000)
@@ -72,26 +96,3 @@ test('100,000 tasks on 1,000 nodes cause no election, through changes of leader 
   assert.ok(dead.every((name) => !counts.has(idOf(name))))
   assert.ok(Math.max(...counts.values()) - Math.min(...counts.values()) <= 5, 'the load is even')
 })
-
-for (const { passMs, isElected } of [
-  { passMs: 200, isElected: false },
-  { passMs: 1200, isElected: true },
-]) {
-  test(`a pass of ${passMs} ms causes ${isElected ? 'an' : 'no'} election`, async () => {
-    using cluster = new RaftCluster()
-    await cluster.start(10)
-    let slowPasses = 1
-    cluster.createReconciler = () =>
-      new (class extends Reconciler {
-        override pass(...input: Parameters<Reconciler['pass']>) {
-          const endMs = threadCpuMs() + (slowPasses-- > 0 ? passMs : 0)
-          while (threadCpuMs() < endMs);
-          return super.pass(...input)
-        }
-      })()
-    const term = cluster.term + 1
-    await transferLeadership(cluster)
-    await cluster.runUntilQuiet()
-    assert.equal(cluster.term > term, isElected)
-  })
-}
