@@ -142,9 +142,16 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
   })
   after(() => scope.disposeAsync())
 
+  async function startSite(file: string): Promise<ReleasedSite> {
+    const site = await ReleasedSite.start(fixture, file, 'v1')
+    // At the usual rate, WordPress needs most of a core. If it falls behind, the old task misses its probe.
+    site.pauseMs = 250
+    return site
+  }
+
   for (const [name, labels] of Object.entries(siteLabels)) {
     test(`with ${name}, good releases pass, also without the database, and a fatal error fails no request`, async (t) => {
-      await using site = await ReleasedSite.start(fixture, fileOf(labels, { VERSION: 'v1' }), 'v1')
+      await using site = await startSite(fileOf(labels, { VERSION: 'v1' }))
 
       const good = await site.release(fileOf(labels, { VERSION: 'v2' }))
       assert.deepEqual([good.code, good.answers], [0, ['v1', 'v2']], good.output)
@@ -171,9 +178,7 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
       const web = { volumes, command: ['sh', '-c', script] }
       return fileOf(siteLabels['mesh.route'] ?? {}, environment, { web })
     }
-    await using site = await ReleasedSite.start(fixture, release(start), 'v1')
-    // The requests that have waited for 20 s arrive at once.
-    site.pauseMs = 250
+    await using site = await startSite(release(start))
     const php = ['php', '-c', '/etc/php.ini']
     const countViews = async () =>
       Number(await ok(fixture.machines[0], 'exec', 'released_web', ...php, '-r', viewCount))
