@@ -79,7 +79,23 @@ export async function openTab(
 /** Returns what axe-core finds against the accessibility of the page. */
 export async function findViolations(page: Page): Promise<string[]> {
   await page.evaluate(`if (!window.axe) { ${axe.source} }`)
-  const { violations } = await page.evaluate<axe.AxeResults>('axe.run({ preload: false })')
+  const run = async (options: axe.RunOptions): Promise<axe.Result[]> => {
+    const script = `axe.run(${JSON.stringify({ preload: false, ...options })})`
+    return (await page.evaluate<axe.AxeResults>(script)).violations
+  }
+  const styleElided = (css: string): Promise<void> =>
+    page.locator('.elided').evaluateAll((all, text) => {
+      for (const element of all) element.style.cssText = text
+    }, css)
+
+  // axe reads the two flex items of an elided name as two words, although they show as one. So this
+  // rule sees each name inline, and small enough to fit.
+  const labelRule = 'label-content-name-mismatch'
+  const violations = await run({ rules: { [labelRule]: { enabled: false } } })
+  await styleElided('display: inline; font-size: 50%')
+  violations.push(...(await run({ runOnly: [labelRule] })))
+  await styleElided('')
+
   return violations.flatMap(({ id, nodes }) =>
     nodes.map(({ html, failureSummary }) => `${id}: ${html}: ${failureSummary}`),
   )
