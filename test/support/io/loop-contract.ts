@@ -95,16 +95,10 @@ export function loopContract(name: string, makeLoop: () => Loop): void {
         loop.release(slab)
         if (++reads > 100) return done.resolve()
         mostUnsent = Math.max(mostUnsent, ++unsent)
-        loop.send(
-          conn,
-          loop.allocate(1, {
-            onFreed: () => {
-              unsent--
-            },
-          }),
-          headroom,
-          1,
-        )
+        const onFreed = (): void => {
+          unsent--
+        }
+        loop.send(conn, loop.allocate(1, { onFreed }), headroom, 1)
         source.write(block)
       }
       source.write(block)
