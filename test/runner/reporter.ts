@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import type { TestEvent } from 'node:test/reporters'
 
 /** The outcome of one test. */
@@ -24,7 +24,10 @@ export interface Summary {
 /** A test that timed out usually leaves handles open. Its hooks get this long to clean up. */
 const exitAfterTimeoutMs = 30_000
 
-/** A `node:test` reporter that emits one `Summary` as JSON. */
+/**
+ * A `node:test` reporter that writes one `Summary` as JSON to the file `MESH_TEST_SUMMARY`, and prints
+ * nothing. Node would open a destination in the background, while the first test counts descriptors.
+ */
 // oxlint-disable-next-line import/no-default-export -- `--test-reporter` loads the default export
 export default async function* summarize(events: AsyncIterable<TestEvent>): AsyncIterable<string> {
   const tests: TestResult[] = []
@@ -49,7 +52,10 @@ export default async function* summarize(events: AsyncIterable<TestEvent>): Asyn
       setTimeout(() => process.exit(1), exitAfterTimeoutMs).unref()
     }
   }
-  yield JSON.stringify({ tests, cpuSeconds: cpuSeconds(), rootSeconds } satisfies Summary)
+
+  const summary: Summary = { tests, cpuSeconds: cpuSeconds(), rootSeconds }
+  writeFileSync(process.env['MESH_TEST_SUMMARY'] ?? '', JSON.stringify(summary))
+  yield ''
 }
 
 /** The sum of `utime`, `stime`, `cutime` and `cstime`, which count hundredths (proc_pid_stat(5)). */

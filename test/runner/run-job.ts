@@ -75,13 +75,13 @@ async function runProcess(
     `--test-timeout=${job.testTimeoutMs}`,
     ...['--test-reporter=spec', '--test-reporter-destination=stdout'],
     `--test-reporter=${join(import.meta.dirname, 'reporter.ts')}`,
-    `--test-reporter-destination=${summaryPath}`,
+    '--test-reporter-destination=stdout',
     ...(paths.length === 1 ? paths : [join(import.meta.dirname, 'batch.ts'), ...paths]),
   ]
   const output = openSync(outputPath, 'a')
   const child = spawn('env', [...prefix, ...args], {
     cwd: root,
-    env: { ...process.env, ...job.env },
+    env: { ...process.env, ...job.env, MESH_TEST_SUMMARY: summaryPath },
     detached: true,
     stdio: ['ignore', output, output],
   })
