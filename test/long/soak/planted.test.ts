@@ -27,16 +27,23 @@ async function findHome({ cluster, operator }: SoakRounds): Promise<SoakMachine>
   return cluster.machines.find((machine) => existsSync(ledgerOf(machine))) ?? assert.fail()
 }
 
-/** Makes n4 refuse the clients of a published port, which no node can notice. */
-async function refuseClients({ cluster }: SoakRounds, repairs: AsyncDisposableStack) {
+/** Filters the packets that arrive at n4 with nftables `rules`, until the repairs run. */
+async function filterArriving(
+  { cluster }: SoakRounds,
+  repairs: AsyncDisposableStack,
+  rules: string,
+) {
   const machine = cluster.machine('n4')
-  const rule = `ip saddr ${clientAddress} tcp dport 8080 reject with tcp reset`
-  const chain = `chain arriving { type filter hook prerouting priority 0; ${rule}; }`
+  const chain = `chain arriving { type filter hook prerouting priority 0; ${rules}; }`
   await machine.run('nft', `table ip planted { ${chain}; }`)
   repairs.defer(async () => {
     await machine.run('nft', 'delete table ip planted')
   })
 }
+
+/** Makes n4 refuse the clients of a published port, which no node can notice. */
+const refuseClients = (rounds: SoakRounds, repairs: AsyncDisposableStack) =>
+  filterArriving(rounds, repairs, `ip saddr ${clientAddress} tcp dport 8080 reject with tcp reset`)
 
 const damages: Record<SoakCheck, PlantedDamage> = {
   'no confirmed write is lost': {
@@ -72,16 +79,10 @@ const damages: Record<SoakCheck, PlantedDamage> = {
     expected: /n3 has tmp\/meshd-planted/,
   },
   'the routes equal a fresh compilation': {
-    async plant({ operator, cluster }, repairs) {
+    async plant(rounds, repairs) {
       // Without its connections to the mesh, the worker misses the change.
-      const machine = cluster.machine('n4')
-      const rules = 'tcp dport 7946 drop; tcp sport 7946 drop'
-      const chain = `chain arriving { type filter hook prerouting priority 0; ${rules}; }`
-      await machine.run('nft', `table ip planted { ${chain}; }`)
-      repairs.defer(async () => {
-        await machine.run('nft', 'delete table ip planted')
-      })
-      await operator.run(
+      await filterArriving(rounds, repairs, 'tcp dport 7946 drop; tcp sport 7946 drop')
+      await rounds.operator.run(
         'service update -d --label-add mesh.route.redirect-from=www.shop-web.test shop_web',
       )
     },
