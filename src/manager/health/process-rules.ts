@@ -43,7 +43,7 @@ export const processesCheck: DoctorCheck = {
       `the programs and libraries of meshd on ${countObserved(examination)}`,
       draining && `an old ingress still has connections on ${draining}`,
       slow &&
-        `TLS handshakes take more CPU time on ${slow} until you install Nettle (libhogweed.so.6) and restart meshd`,
+        `TLS handshakes take more CPU time on ${slow} until you install Nettle (libhogweed.so.6), and then stop and start meshd`,
     ]
     return parts.filter(Boolean).join('; ')
   },

@@ -127,6 +127,8 @@ test('an ingress without Nettle is a note, and no finding', () => {
   const { Status, Summary = '' } = Checks.find(({ Name }) => Name === 'processes') ?? {}
   assert.equal(Status, 'ok')
   assert.match(Summary, /handshakes take more CPU time on n2 until you install Nettle/)
+  // A restart keeps the ingress running, and so would not load the library.
+  assert.match(Summary, /stop and start meshd/)
 })
 
 test('reports a manager that does not vote', () => {
