@@ -7,7 +7,7 @@ import { orNull } from '#mesh/base/mesh-error.ts'
  * Writes a file, which survives a power cut once this returns. It blocks, so it is not for the daemon.
  *
  * @param ifExists - `replace` is atomic. `fail` throws EEXIST.
- * @throws The error of the file system.
+ * @throws The error of the file system. No part of the content stays then.
  */
 export function saveFile(
   path: string,
@@ -17,8 +17,18 @@ export function saveFile(
 ): void {
   const written = ifExists === 'replace' ? `${path}.${process.pid}.part` : path
   if (written !== path) rmSync(written, { force: true })
-  writeFileSync(written, content, { flag: 'wx', mode, flush: true })
-  if (written !== path) renameSync(written, path)
+
+  const file = openSync(written, 'wx', mode)
+  try {
+    writeFileSync(file, content, { flush: true })
+    if (written !== path) renameSync(written, path)
+  } catch (error) {
+    rmSync(written, { force: true })
+    throw error
+  } finally {
+    closeSync(file)
+  }
+
   // The file's folder may be new too. Not every system can open or flush a folder.
   for (const folder of [dirname(path), resolve(path, '../..')]) {
     using files = new DisposableStack()
