@@ -7,6 +7,9 @@ export const connectionSpellings = {
   tlsDir: ['--tls-dir'],
 } as const
 
+/** The flags that print a text in place of running a command. */
+export const helpFlags: readonly string[] = ['-h', '--help', '-v', '--version']
+
 const connectionFlags: ReadonlySet<string> = new Set(Object.values(connectionSpellings).flat())
 
 /** Returns a command line without the connection flags at its start. */

@@ -7,7 +7,7 @@ import { Script } from 'node:vm'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { entryScripts } from '#platform/runtime/paths.ts'
 import { saveFile } from '#platform/runtime/save-file.ts'
-import { commandWords, completedWords } from './command-words.ts'
+import { commandWords, completedWords, helpFlags } from './command-words.ts'
 
 /** A file of the bundle, once it is loaded. */
 interface Chunk {
@@ -71,7 +71,9 @@ function findCachePath(words: readonly string[]): string | null {
   if (!runtimeDir || !isPrivate) return null
 
   const completed = completedWords(words)
-  const [first = '', second = ''] = completed ?? words
+  // These flags succeed after any word, so all lines with them share a cache.
+  const isHelp = completed === null && words.slice(1).some((word) => helpFlags.includes(word))
+  const [first = '', second = ''] = isHelp ? ['help'] : (completed ?? words)
   const command = groups.includes(first) ? [first, second] : [first]
   // Completion succeeds for any line, so only words that are known may name its cache.
   const name = completed === null ? command : ['complete', ...command.slice(0, -1)]

@@ -3,7 +3,7 @@ import { withEscapedControls } from './output/control-characters.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import type { ConnectionFlags, LocalSession } from './session/connection.ts'
 import { addConnectionFlags, addDockerAliases } from './global-flags.ts'
-import { commandWords, completedWords } from './command-words.ts'
+import { commandWords, completedWords, helpFlags } from './command-words.ts'
 import { exitCodes, ExitStatus, formatError, toCommandError } from './session/command-error.ts'
 import { overview } from './overview.ts'
 import { nameLister } from './name-lister.ts'
@@ -125,7 +125,7 @@ export async function createProgram(io: CliIo, args: readonly string[] = []): Pr
 function modulesFor(words: readonly string[]): CommandModule[1][] {
   const all = commandModules.map(([, load]) => load)
   const [first = '', second] = words
-  if (['-h', '--help', '-v', '--version'].includes(first)) return []
+  if (helpFlags.includes(first)) return []
 
   const completed = completedWords(words)
   if (completed !== null) return [...new Set([...modulesFor(completed), loadCompletion])]

@@ -132,6 +132,10 @@ test('the code cache of a command holds what it ran, and only of this build', as
   chmodSync(runtime.path, 0o700)
   assert.deepEqual(readdirSync(runtime.path), [])
 
+  await run('nonsense', '--help')
+  await run('service', 'lss', '-h')
+  assert.deepEqual(readdirSync(join(runtime.path, 'meshd')), ['help.cache'])
+
   const first = await save()
   assert.equal(await save(), first, 'V8 accepts the cache, so it is not written again')
 
