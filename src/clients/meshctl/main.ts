@@ -23,8 +23,8 @@ const io: CliIo = {
   },
   input: () => process.stdin,
   output: (name) => process[name],
-  exitOnClosedOutput() {
-    process.stdout.once('error', () => process.exit())
+  exitOnClosedOutput(exitCode = 0) {
+    process.stdout.once('error', () => process.exit(process.exitCode ?? exitCode))
     // Standard output may still have a reader, which must not take a truncated dump for a success.
     process.stderr.once('error', () => process.exit(1))
   },

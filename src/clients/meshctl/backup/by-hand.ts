@@ -48,6 +48,6 @@ export async function printDump(
     `The dump of ${volume} is ${describeAge(TakenAt, origin.Now)}: ${Snapshot} on ${Target}, ${state}.\n`,
   )
   printWarnings(session, origin)
-  io.exitOnClosedOutput()
+  io.exitOnClosedOutput(exitCodes.closedOutput)
   await pipeline(chunks, io.output('stdout'), { end: false })
 }

@@ -12,6 +12,7 @@ export const exitCodes = {
   rolledBack: 7,
   unhealthy: 8,
   interrupted: 130,
+  closedOutput: 141,
 } as const
 
 export type ExitCode = (typeof exitCodes)[keyof typeof exitCodes]

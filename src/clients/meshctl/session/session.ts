@@ -137,8 +137,10 @@ export interface CliIo {
   /**
    * After this call, the process ends as soon as a write to an output fails, as in `meshctl events | head`.
    * It is for commands that stream. Any other command runs to its end, so that its exit code is true.
+   *
+   * @param exitCode - The default is 0, which suits a stream that has no end and no result.
    */
-  exitOnClosedOutput(): void
+  exitOnClosedOutput(exitCode?: number): void
   readonly env: Readonly<Record<string, string | undefined>>
   /** Whether standard output is a terminal. Progress bars are drawn only on a terminal. */
   readonly isTerminal: boolean

@@ -5,7 +5,7 @@ import { flushBatch, writeInBatch } from '#platform/runtime/batched-pipe.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import type { RunningTaskName } from '#model/responses/extensions.ts'
 import type { ExecSpec, TerminalSize } from '#wire/task-session/protocol.ts'
-import { ExitStatus, usageError } from '../session/command-error.ts'
+import { exitCodes, ExitStatus, usageError } from '../session/command-error.ts'
 import { resolveEntry } from '../flags/env-flags.ts'
 import type { Session } from '../session/session.ts'
 import { findOrWakeTask } from './find-task.ts'
@@ -89,7 +89,7 @@ export async function connectCommand(
     if (tty && input instanceof ReadStream) scope.use(enterRawMode(input))
   }
 
-  io.exitOnClosedOutput()
+  io.exitOnClosedOutput(exitCodes.closedOutput)
   const code = await printOutput(command, outputs)
   // 126 and 127 mean that the program did not start.
   if ([126, 127].includes(code) && settings.Cmd[0]?.includes(' ')) {

@@ -1,10 +1,12 @@
 // meshctl, a manager and the task's node in one process, with real tasks of the process runtime.
 import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { Agent, createServer as createHttpServer } from 'node:http'
 import { performServerHandshake } from 'node:http2'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
+import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -17,6 +19,7 @@ import { TaskSession } from '#clients/api-client/task-session.ts'
 import { engineFault } from '#node/containers/engine-fault.ts'
 import { ProcessEngine } from '#node/containers/process/process-engine.ts'
 import { tasksOf, type TaskView } from '#model/task.ts'
+import { productRoot } from '#platform/runtime/paths.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { eventually, waitFor } from '#test/support/eventually.ts'
@@ -152,6 +155,18 @@ test('exec passes on binary input and its end, both outputs and the exit code', 
   assert.deepEqual(unread, { code: 0, out: 'a\n', err: '' })
   assert.equal((await exec('web.2 no-such-program')).code, 127)
   assert.equal((await exec('web.2 /etc/passwd')).code, 126)
+})
+
+test('exec reports no success if its reader leaves before the command has ended', async () => {
+  const command = [
+    process.execPath,
+    '-e',
+    'setInterval(() => console.log("line"), 10).unref(); setTimeout(() => {}, 30_000)',
+  ]
+  const args = ['-H', `unix://${manager.socketPath}`, 'exec', 'web', ...command]
+  const client = spawn(join(productRoot, 'bin/meshctl'), args, { timeout: 60_000 })
+  client.stdout.once('data', () => client.stdout.destroy())
+  assert.deepEqual(await once(client, 'exit'), [141, null])
 })
 
 test('the process runtime names what it cannot do', async (t) => {
