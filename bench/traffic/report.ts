@@ -49,10 +49,10 @@ interface PrintedResult {
 }
 
 function findResult(output: string, name: string): PrintedResult {
-  const line = new RegExp(`^ *${name}: ([\\d.]+) ${unit}; .*: (met|MISSED);.*; (.+)$`, 'm')
+  const line = new RegExp(`^ *${name}: ([\\d.]+) ${unit}; (?:.*: (met|MISSED);)?.*; (.+)$`, 'm')
   const [, ratio, verdict, medians = ''] = line.exec(output) ?? []
   if (ratio === undefined) throw new Error(`the run has no result for ${name}; run all rows`)
-  return { ratio, cell: verdict === 'met' ? ratio : `**${ratio}**`, medians }
+  return { ratio, cell: verdict === 'MISSED' ? `**${ratio}**` : ratio, medians }
 }
 
 /**

@@ -43,3 +43,12 @@ test('the chart of a run shows a lost row, and refuses a run without it', () => 
 
   assert.throws(() => formatChart(rows, lines.slice(1).join('\n')), /no result for gzip-json/)
 })
+
+test('the chart has every row of a run, also one without a target', () => {
+  const sample = { value: 200, bodyBytes: 1000 }
+  const lines = trafficRows.flatMap((row) => resultsOf(row, [sample], [sample]).map(formatResult))
+  assert.match(
+    formatChart(trafficRows, lines.join('\n')),
+    /`cold-50` .* \| 1.00 \|  \| 200 against 200/,
+  )
+})
