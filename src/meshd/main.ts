@@ -22,9 +22,6 @@ import { runDaemon } from './run-daemon.ts'
 /** After the daemon has stopped, pending output gets this long before the process is ended. */
 const exitDelayMs = 500
 
-/** Largest heap that an idle daemon compacts. One with 20 sites has 37 MiB, and may have as much garbage. */
-const maxIdleHeapBytes = 96 * 2 ** 20
-
 const program = createDaemonProgram({
   up: runUp,
   snapshot: runSnapshot,
@@ -57,10 +54,7 @@ async function runUp(flags: Record<string, unknown>): Promise<void> {
   // then mark the whole heap for every 6 MB of a backup, a move or an `exec`.
   setFlagsFromString('--heap-growing-percent=100')
   // No request of a published port waits for the daemon, so it collects sooner than the ingress.
-  const stopReleasing = releaseMemoryWhenIdle(systemClock, {
-    quietPeriods: 3,
-    maxHeapBytes: maxIdleHeapBytes,
-  })
+  const stopReleasing = releaseMemoryWhenIdle(systemClock, { quietPeriods: 3 })
   const stopTrimming = trimMallocRegularly(systemClock)
   try {
     await runDaemon(config, sources)

@@ -1,3 +1,4 @@
+import { measureMemory } from 'node:vm'
 import type { Clock } from '#mesh/base/clock.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { trimMalloc } from '../kernel/malloc.ts'
@@ -12,11 +13,8 @@ const minGrowthBytes = 8 * 2 ** 20
  * rarely meets the pause.
  */
 const defaultQuietPeriods = 30
-/**
- * Largest heap that is compacted while the thread is idle. A larger heap is left to V8, because
- * collecting it in one go would block the thread too long.
- */
-const defaultMaxHeapBytes = 32 * 2 ** 20
+/** Largest heap that is compacted in one go. A larger heap would block the thread too long. */
+const maxHeapBytes = 32 * 2 ** 20
 
 /** The thread whose memory `releaseMemoryWhenIdle` releases. */
 export interface CollectedThread {
@@ -25,6 +23,8 @@ export interface CollectedThread {
   /** The resident memory of the whole process. */
   residentBytes(): number
   collect(): void
+  /** Starts an incremental collection. If the heap has grown, V8 then compacts it by itself. */
+  startCollection(): void
 }
 
 /** The CPU time that the calling thread has used, in user and kernel mode. */
@@ -50,6 +50,8 @@ const currentThread: CollectedThread = {
       })
     })
   },
+  // Node has no call for that, but an eager measurement makes V8 begin marking.
+  startCollection: () => void measureMemory({ execution: 'eager' }),
 }
 
 /**
@@ -62,11 +64,7 @@ const currentThread: CollectedThread = {
  */
 export function releaseMemoryWhenIdle(
   clock: Clock,
-  {
-    thread = currentThread,
-    quietPeriods = defaultQuietPeriods,
-    maxHeapBytes = defaultMaxHeapBytes,
-  } = {},
+  { thread = currentThread, quietPeriods = defaultQuietPeriods } = {},
 ): () => void {
   let lastCpuMs = thread.cpuMs()
   /** The least size of the process since the last collection. */
@@ -82,11 +80,11 @@ export function releaseMemoryWhenIdle(
     leastBytes = Math.min(leastBytes, bytes)
     idlePeriods = usedMs > maxIdleShare * periodMs ? 0 : idlePeriods + 1
     if (idlePeriods < neededPeriods || bytes < leastBytes + minGrowthBytes) return
-    if (thread.heapBytes() > maxHeapBytes) return
 
     leastBytes = Infinity
     idlePeriods = 0
     neededPeriods = quietPeriods
-    thread.collect()
+    if (thread.heapBytes() > maxHeapBytes) thread.startCollection()
+    else thread.collect()
   })
 }

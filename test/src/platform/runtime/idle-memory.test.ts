@@ -3,12 +3,13 @@ import { test } from 'node:test'
 import { releaseMemoryWhenIdle } from '#platform/runtime/idle-memory.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
-test('a small heap is collected once when idle after the start, and again after growth', () => {
+test('an idle heap is collected after the start and after growth, and a large one in steps', () => {
   const clock = new FakeClock()
   let cpuMs = 0
   let heapBytes = 1
   let residentBytes = 2 ** 25
   let collections = 0
+  let incrementalCollections = 0
   const collect = (): void => {
     collections++
   }
@@ -17,6 +18,7 @@ test('a small heap is collected once when idle after the start, and again after 
     heapBytes: () => heapBytes,
     residentBytes: () => residentBytes,
     collect,
+    startCollection: () => incrementalCollections++,
   }
   releaseMemoryWhenIdle(clock, { thread })
   const countAfter = (...periods: number[]): number => {
@@ -43,5 +45,7 @@ test('a small heap is collected once when idle after the start, and again after 
   heapBytes = 2 ** 30
   countAfter(10)
   residentBytes *= 2
+  assert.equal(incrementalCollections, 0)
   assert.equal(countAfter(...fiveMinutes, ...fiveMinutes), 3)
+  assert.equal(incrementalCollections, 1)
 })
