@@ -22,6 +22,7 @@ export interface CollectedThread {
   heapBytes(): number
   /** The resident memory of the whole process. */
   residentBytes(): number
+  /** Collects and compacts the whole heap in one pause. */
   collect(): void
   /** Starts an incremental collection. If the heap has grown, V8 then compacts it by itself. */
   startCollection(): void
@@ -50,7 +51,7 @@ const currentThread: CollectedThread = {
       })
     })
   },
-  // Node has no call for that, but an eager measurement makes V8 begin marking.
+  // Node has no call that starts an incremental collection, but an eager measurement starts one.
   startCollection: () => void measureMemory({ execution: 'eager' }),
 }
 
