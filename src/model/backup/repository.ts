@@ -60,14 +60,26 @@ export const hasFolder = ({ Name }: BackupRepository, folder: string): boolean =
 /** The id of a repository's object in the catalog, or of the access to one folder. */
 export const repositoryId = (target: string, name: string): string => `${target}/${name}`
 
-/** One backup: a restic snapshot of a run that succeeded. */
+/** The run that has taken several volumes at one instant. See `complete-runs.ts`. */
+export interface SharedRun {
+  readonly ID: string
+  /**
+   * The number of volumes that the run is to have on this target. A volume without an earlier backup does not
+   * count and has no `Size`, so that one which cannot be backed up does not hold the others back.
+   */
+  readonly Size?: number
+}
+
+/** One backup: a volume's data in a run that succeeded. */
 export interface Backup {
-  /** The first 8 digits of restic's snapshot id. */
+  /** The first 8 digits of restic's snapshot id. The backups of an unchanged volume share a snapshot. */
   readonly ID: string
   /** The folder of the target that holds the snapshot. Absent if it is the repository's name. */
   readonly Folder?: string
   /** When the data was copied. It lies within the run, by the leader's clock. */
   readonly AtMs: number
+  /** Absent if the volume had a run of its own, and in the backups of releases before 1.4. */
+  readonly Run?: SharedRun
   /** The size of the data before compression, if it is known. */
   readonly Bytes?: number
   /** The snapshot holds the file `dump`, the output of `mesh.backup.dump`, and not `_data`. */

@@ -1,0 +1,30 @@
+// Finds the runs that have a backup of each of their volumes. A restore takes only those, because the
+// backups of two runs may have rows without their files.
+import type { Backup, BackupRepository } from './repository.ts'
+
+type ListedBackups = Pick<BackupRepository, 'Target' | 'Backups'>
+
+/**
+ * Returns the listed backups that belong to a complete run on their target. A backup without `Run` stands alone,
+ * and is among them.
+ *
+ * @param repositories - All that a catalog or a saved state has.
+ * @param isUsable - A run is incomplete if one of its backups fails this test.
+ */
+export function backupsOfCompleteRuns(
+  repositories: readonly ListedBackups[],
+  isUsable: (backup: Backup) => boolean = ({ MissingSinceMs }) => MissingSinceMs === undefined,
+): Set<Backup> {
+  const listed = repositories.flatMap(({ Target, Backups }) =>
+    Backups.filter(isUsable).map((backup) => ({ Target, backup })),
+  )
+  const runs = Map.groupBy(listed, ({ Target, backup }) =>
+    backup.Run ? `${Target} ${backup.Run.ID}` : backup,
+  )
+
+  const complete = [...runs.values()].filter((run) => {
+    const sizes = run.flatMap(({ backup }) => backup.Run?.Size ?? [])
+    return sizes.every((size) => size <= sizes.length)
+  })
+  return new Set(complete.flat().map(({ backup }) => backup))
+}
