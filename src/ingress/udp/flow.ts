@@ -78,6 +78,10 @@ export class Flow implements ConnectorHandler<DatagramStream>, FlowHandler {
     return this.#connector.isConnecting
   }
 
+  get hasReply(): boolean {
+    return this.#hasReply
+  }
+
   /** Whether `close` would drop a datagram. */
   get hasUnsent(): boolean {
     return this.#pending.length > 0 || (this.#upstream?.queuedBytes ?? 0) > 0

@@ -200,16 +200,19 @@ export class UdpListener implements PortListener {
     const query = hasSurplus ? this.#oldestQueryOf(source) : undefined
     const oldest = query ?? this.#flows.oldestOf(source)
 
-    const entry = oldest?.flow.hasUnsent === true ? (this.#oldestSentQuery() ?? oldest) : oldest
+    const entry = oldest?.flow.hasUnsent === true ? (this.#oldestSent(source) ?? oldest) : oldest
     if (entry !== undefined) this.#closeFlow(entry)
   }
 
-  /** Returns the oldest single query that has sent all its datagrams. */
-  #oldestSentQuery(): FlowEntry | undefined {
+  /** Returns the oldest single query with nothing unsent, or else the oldest such flow without a reply. */
+  #oldestSent(source: number | null): FlowEntry | undefined {
     for (const entry of this.#queries.values()) {
       if (entry.flow.isQuery && !entry.flow.hasUnsent) return entry
     }
-    return undefined
+
+    // Short-lived senders reuse their ports, so their flows can fill the table as if they were sessions.
+    const oldest = this.#flows.oldestOf(source)
+    return oldest?.flow.hasReply === false && !oldest.flow.hasUnsent ? oldest : undefined
   }
 
   /** Returns the oldest single query, and forgets those whose task has made them sessions. */

@@ -372,3 +372,16 @@ for (const [options, open] of [
     assert.equal(traffic().open, open)
   })
 }
+
+const sourceOf = (sender: number) => `198.18.${sender >> 8}.${sender & 255}`
+
+test('a table full of senders without a reply makes room for flows that still connect', () => {
+  for (let sender = 0; sender < 3500; sender++) {
+    for (let line = 0; line < 5; line++) receive('line', sourceOf(sender))
+  }
+
+  completesDials = false
+  for (let sender = 3500; sender < 5500; sender++) receive('line', sourceOf(sender))
+  assert.equal(dials.length, 2000)
+  assert.deepEqual(drops(), {})
+})
