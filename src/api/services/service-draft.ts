@@ -29,6 +29,7 @@ import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
 import { publishPorts } from '#model/published-ports.ts'
 import { rollBack } from '#model/rollback.ts'
 import {
+  ingressPortsOf,
   portClaim,
   serviceClaims,
   servicesOf,
@@ -208,8 +209,10 @@ function draft(
     }),
   }
 
-  checkTrafficLabels(body)
-  checkHttpLabel(context.view, viewOfDraft(old?.id ?? 'new', { claims: [], body: toJson(body) }))
+  const wanted = viewOfDraft(old?.id ?? 'new', { claims: [], body: toJson(body) })
+  checkTrafficLabels(wanted)
+  checkHttpLabel(context.view, wanted)
+  checkHostUdpPorts(wanted, old ? serviceById(context.view.catalog, old.id) : undefined)
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   checkCanaryKeepsLabel(amended)
   const marked = current === null || keptTarget ? amended : withMarkedTarget(amended, current.Spec)
@@ -323,8 +326,30 @@ function checkCallersLabel(
   if (why) throw conflict(`a node cannot enforce ${callersLabel}`, why, 'repair or drain that node')
 }
 
-function checkTrafficLabels(service: Service): void {
-  const found = findLabelConflict(viewOfDraft('', { claims: [], body: toJson(service) }))
+/** Refuses a new UDP port whose clients would all look like the node itself, unless a label chooses that. */
+function checkHostUdpPorts(wanted: ServiceView, before: ServiceView | undefined): void {
+  const known = before === undefined ? [] : hostUdpPortsOf(before)
+  const port = hostUdpPortsOf(wanted).find((each) => !known.includes(each))
+  if (port === undefined) return
+  throw badRequest(
+    `on the host's network, every client of port ${port}/udp would appear as 127.0.0.1`,
+    'a program that trusts local clients would serve the internet',
+    `publish no port, and let clients reach the program's own; or add the label mesh.ingress.${port}.client-address=hide`,
+  )
+}
+
+/** Lists the UDP ports that a service on the host's network publishes without `client-address=hide`. */
+function hostUdpPortsOf(service: ServiceView): number[] {
+  const networks = service.body.Spec.TaskTemplate.Networks ?? []
+  if (!networks.some(({ Target }) => Target === 'host')) return []
+  return ingressPortsOf(service)
+    .filter(({ protocol }) => protocol === 'udp')
+    .map(({ publishedPort }) => publishedPort)
+    .filter((port) => service.mesh.ingress.get(port)?.hidesClientAddress !== true)
+}
+
+function checkTrafficLabels(service: ServiceView): void {
+  const found = findLabelConflict(service)
   if (found !== null) {
     throw badRequest(`label ${found.label} cannot work on this service`, found.why, found.hint)
   }

@@ -94,6 +94,17 @@ test('rejects networks that a service cannot have, and writes nothing', async ()
   assert.equal(server.mesh.view().catalog.index, index)
 })
 
+test("a UDP port on the host's network must choose to hide its clients", async () => {
+  await using server = await startApi()
+  const EndpointSpec = { Ports: [{ Protocol: 'udp', PublishedPort: 53, TargetPort: 5353 }] }
+  const refusal = /port 53\/udp would appear as 127.0.0.1/
+  assertError(await postService(server, 'web', ['host'], { EndpointSpec }), 400, refusal)
+
+  const Labels = { 'mesh.ingress.53.client-address': 'hide' }
+  assert.equal((await postService(server, 'web', ['host'], { EndpointSpec, Labels })).status, 201)
+  assertError(await update(server, specOn('web', ['host'], { EndpointSpec })), 400, refusal)
+})
+
 test('warns when a network is nearly full, and refuses to scale beyond it', async () => {
   await using server = await startApi()
   await addNetwork(server, 'back', '10.7.0.0/28')
