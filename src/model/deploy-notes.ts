@@ -4,9 +4,10 @@ import type { ServiceSpec } from './docker.ts'
 
 const choicesLabel = 'meshd.stack.chosen'
 const nodeLabel = 'meshd.stack.node'
+const homeLabel = 'meshd.stack.home'
 
 /** The labels that hold the notes. */
-export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel]
+export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel, homeLabel]
 
 /** What the user has asked for, and is no default: `--compat swarm`, an update order or a failure action. */
 export type DeployChoice = 'swarm' | 'start-first' | 'rollback'
@@ -16,6 +17,8 @@ export interface DeployNotes {
   readonly choices: readonly DeployChoice[]
   /** The id of the node whose files the service's `./` mounts mean. */
   readonly node?: string | undefined
+  /** The constraints of the stack's services with data. The leader has yet to see those that start later. */
+  readonly homeConstraints?: readonly string[]
 }
 
 /** Whether the deploy has noted a choice. */
@@ -25,12 +28,18 @@ export const hasChosen = ({ Labels }: ServiceSpec, choice: DeployChoice): boolea
 /** Returns the id of the node that has the files of a service's project, if it was deployed on one. */
 export const projectNodeOf = ({ Labels }: ServiceSpec): string | undefined => Labels?.[nodeLabel]
 
+/** Returns the constraints that the node for the data of a service's stack should meet. */
+export const homeConstraintsOf = ({ Labels }: ServiceSpec): string[] =>
+  Labels?.[homeLabel]?.split(',') ?? []
+
 /** Adds the notes to a spec. */
-export function withDeployNotes(spec: ServiceSpec, { choices, node }: DeployNotes): ServiceSpec {
+export function withDeployNotes(spec: ServiceSpec, notes: DeployNotes): ServiceSpec {
+  const { choices, node, homeConstraints = [] } = notes
   const Labels = {
     ...spec.Labels,
     ...(choices.length > 0 && { [choicesLabel]: choices.join(',') }),
     ...(node !== undefined && { [nodeLabel]: node }),
+    ...(homeConstraints.length > 0 && { [homeLabel]: homeConstraints.join(',') }),
   }
   return { ...spec, Labels }
 }

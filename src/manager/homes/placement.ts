@@ -25,6 +25,7 @@ import {
   type HomeStore,
 } from './kept-mounts.ts'
 import { describeWait, listNames, locateVolume } from './locate.ts'
+import { nodesForStack, nodesWithStackData } from './stack-home.ts'
 
 type NodeCheck = DataPlacement['check']
 
@@ -45,7 +46,7 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
   // Locate each kept volume. All that have a home must have the same home.
   const kept = keptMountsOf(store, task, service)
   const checks = avoidHomes(store, task, service, kept)
-  let preferred = lastNodeOf(store, task, service)
+  let preferred: readonly NodeId[] | undefined
   let home: { readonly node: NodeView; readonly volume: string } | undefined
   let settling: { readonly volume: string; readonly atMs: number } | undefined
   const volumes = kept.map((mount) => enlist(store, service, mount))
@@ -85,16 +86,26 @@ export function placeData(store: HomeStore, task: TaskView): DataPlacement | nul
     return waitFor({ reason, hint: 'wait a few seconds', isRoutine: true })
   }
 
-  if (kept.length + checks.length + preferred.length === 0) return null
+  const lastNode = lastNodeOf(store, task, service)
+  if (kept.length + checks.length + lastNode.length === 0) return null
   const check: NodeCheck = (node) => checks.map((one) => one(node)).find(Boolean) ?? null
   if (home === undefined) {
     // The spread counts only assigned tasks, and misses a member that has a home but no task yet.
     const avoided = new Set(nodesOfOtherMembers(store, volumes).keys())
-    return awaitPreferred(store, task, preferred) ?? { check, preferred, avoided }
+    const hasNewHome = volumes.some(({ id }) => store.volumes.get(id)?.body.IsShared !== true)
+    const stackNodes = hasNewHome ? nodesForStack(store, service) : []
+
+    // The survey has shown that the last node has nothing in the task's named volumes.
+    const mayLeave =
+      stackNodes.length > 0 && classifyTaskMounts(task, service).filter(isLocal).every(isKeptVolume)
+    preferred ??= mayLeave ? lastNode.filter((id) => stackNodes.includes(id)) : lastNode
+
+    const awaited = narrow(preferred, hasNewHome ? nodesWithStackData(store, service) : []) ?? []
+    return awaitPreferred(store, task, awaited) ?? { check, preferred, avoided, stackNodes }
   }
   const reason = `volume ${home.volume} is on ${home.node.name}`
   const elsewhere = { reason, hint: adviseMove(home.volume), volumes: [home.volume] }
-  return { check, preferred, home: { node: home.node.id, ...elsewhere } }
+  return { check, preferred: preferred ?? lastNode, home: { node: home.node.id, ...elsewhere } }
 }
 
 /** Longest wait of a task for a starting node that has its data, but is not the home of a volume. */
@@ -233,6 +244,8 @@ function avoidHomes(
     return [(node) => (node.id === home ? { reason, hint, volumes: [source] } : null)]
   })
 }
+
+const isKeptVolume = (mount: ClassifiedMount): boolean => mount.class === 'kept' && !mount.isBind
 
 const isLocal = (mount: ClassifiedMount): boolean => writesData(mount) && mount.class !== 'shared'
 

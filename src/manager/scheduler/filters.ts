@@ -78,6 +78,8 @@ export interface DataPlacement {
   readonly preferred: readonly NodeId[]
   /** These nodes are chosen only if no other node fits. `preferred` comes first. */
   readonly avoided?: ReadonlySet<NodeId>
+  /** The nodes for the data of the task's stack. Among the preferred nodes with room, they come first. */
+  readonly stackNodes?: readonly NodeId[]
 }
 
 /** Why a filter rejects a node. */

@@ -88,7 +88,7 @@ export class Scheduler {
 
   /** Selects the best node without assigning anything. Ties break at random. */
   selectNode(requirements: TaskRequirements): NodeSelection {
-    const { wait, home, preferred = [], avoided } = requirements.data ?? {}
+    const { wait, home, preferred = [], avoided, stackNodes = [] } = requirements.data ?? {}
     const { nodeCount } = this.#store.load
     if (wait !== undefined) {
       return { kind: 'none', explanation: explainVolume({ filter: 'volume', ...wait }, nodeCount) }
@@ -115,8 +115,10 @@ export class Scheduler {
     // Before the spread preferences, which would choose a branch that has only nodes under pressure.
     const withSpace = suited.filter((one) => !hasDiskPressure(one))
     const usable = withSpace.some(isSound) ? withSpace : suited
-    const apart = usable.filter((one) => avoided?.has(one.node.id) !== true)
-    const candidates = apart.some(isSound) ? apart : usable
+    const withStack = usable.filter((one) => stackNodes.includes(one.node.id))
+    const together = withStack.some(isSound) ? withStack : usable
+    const apart = together.filter((one) => avoided?.has(one.node.id) !== true)
+    const candidates = apart.some(isSound) ? apart : together
     const spread = applySpreadPreferences(candidates, requirements, all)
 
     const ranks = spread.map((one) => rankOf(one, requirements, this.#store.nowMs))

@@ -7,6 +7,7 @@ import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { volumeRecordOf } from '../homes/home-store.ts'
 import type { HomeStore } from '../homes/kept-mounts.ts'
+import { nodesWithStackData } from '../homes/stack-home.ts'
 import type { NodeRejection } from '../scheduler/explain.ts'
 import type { Scheduler } from '../scheduler/scheduler.ts'
 
@@ -49,9 +50,9 @@ export function checkDestination(
 }
 
 /**
- * Returns the node with the fewest tasks that a group fits, or why there is none. A node with another
- * member of the same service does not fit: nothing would move the member back, so one reboot would
- * leave two of etcd's three members on one machine.
+ * Returns the best node that a group fits, or why there is none: one with data of its stack, or else the
+ * one with the fewest tasks. A node with another member of the same service does not fit: nothing would
+ * move the member back, so one reboot would leave two of etcd's three members on one machine.
  *
  * @param mayJoinMember - Allows such a node if no other node fits.
  */
@@ -64,6 +65,7 @@ export function pickDestination(
   const { store } = pass
   const arriving = arrivingGroups(store)
   const members = nodesOfOtherMembers(store, group.volumes)
+  const stackNodes = new Set(group.users.flatMap((it) => nodesWithStackData(store, it.service)))
   const reasons = new Set<string>()
   const ranked = store.nodes().flatMap((node) => {
     const isHome = ({ name }: VolumeView): boolean =>
@@ -91,6 +93,7 @@ export function pickDestination(
   ranked.sort(
     (one, other) =>
       Number(one.hasMember) - Number(other.hasMember) ||
+      Number(stackNodes.has(other.node.id)) - Number(stackNodes.has(one.node.id)) ||
       Number(one.hasData) - Number(other.hasData) ||
       one.load - other.load,
   )

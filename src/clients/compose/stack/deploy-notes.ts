@@ -1,6 +1,7 @@
 // What a deploy notes about a service (`model/deploy-notes.ts`), and the anonymous volumes that follow from it.
 import { withDeployNotes, type DeployChoice, type DeployNotes } from '#model/deploy-notes.ts'
-import type { Service } from '#model/docker.ts'
+import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import type { Service, ServiceSpec } from '#model/docker.ts'
 import {
   anonymousPathsOf,
   mayKeepAnonymous,
@@ -14,7 +15,7 @@ import type { Stack, StackService } from './stack.ts'
  * @param nodes - By service: the id of the node whose files it mounts.
  */
 export function notesOf(
-  { isSwarmCompatible }: Stack,
+  { isSwarmCompatible, services }: Stack,
   { spec, written }: StackService,
   nodes?: ReadonlyMap<string, string>,
 ): DeployNotes {
@@ -23,7 +24,20 @@ export function notesOf(
   if (isSwarmCompatible) choices.push('swarm')
   if (order === 'start-first') choices.push(order)
   if (onFailure === 'rollback') choices.push(onFailure)
-  return { choices, node: nodes?.get(spec.Name) }
+
+  const homeConstraints = services.flatMap((it) => homeConstraintsFor(it.spec, nodes))
+  return { choices, node: nodes?.get(spec.Name), homeConstraints: [...new Set(homeConstraints)] }
+}
+
+/** Returns what a service with data demands of its node. */
+function homeConstraintsFor(spec: ServiceSpec, nodes?: ReadonlyMap<string, string>): string[] {
+  const node = nodes?.get(spec.Name)
+  if (node !== undefined) return [`node.id==${node}`]
+  const data = classifyMounts(spec).filter(writesData)
+  const isSingle = (spec.Mode?.Replicated?.Replicas ?? 0) === 1
+  const isKept = (mount: ClassifiedMount): boolean =>
+    !mount.isPerSlot && (mount.class === 'kept' || (mount.class === 'bind' && isSingle))
+  return data.some(isKept) ? [...(spec.TaskTemplate.Placement?.Constraints ?? [])] : []
 }
 
 type KeptPathsOwner = Pick<Service, 'Spec' | 'KeptPaths'>
