@@ -242,8 +242,8 @@ export interface Task {
    */
   readonly IsLost?: true
   /**
-   * Extension: a sleep or the autoscaler has given up its slot. It stays in the history with its logs,
-   * and has no effect on the next task of that slot.
+   * Extension: a sleep, a stop or the autoscaler has given up its slot. It stays in the history with its
+   * container, and has no effect on the next task of that slot.
    */
   readonly IsVacated?: true
   /** Extension: when a task that had to wait got its node. An update's deadline starts again then. */

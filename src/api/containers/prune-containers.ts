@@ -1,6 +1,6 @@
-// `POST /containers/prune`, which spares the last containers of sleeping services.
+// `POST /containers/prune`, which spares the last containers of stopped and sleeping services.
 import * as z from 'zod'
-import { lastTasksOfSleepers } from '#model/traffic/sleep.ts'
+import { lastTasksOfIdleServices } from '#model/traffic/sleep.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { matchesPruneLabels, parseFilters, untilMsOf } from '../server/filters.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
@@ -24,7 +24,7 @@ interface PrunedContainers {
 }
 
 /**
- * Removes stopped containers, except the last containers of sleeping services. The engine cannot
+ * Removes stopped containers, except the last ones of stopped and sleeping services. The engine cannot
  * exclude a list of containers, so on a node with such a service this applies the engine's rule
  * itself. A container that stays keeps its image and its volumes from their prunes.
  *
@@ -36,7 +36,7 @@ export async function pruneContainers(
   request: Omit<RequestContext, 'reference'>,
 ): Promise<void> {
   const { req, res, query } = request
-  const spared = () => lastTasksOfSleepers(context.localView().catalog, context.deps.node.self)
+  const spared = () => lastTasksOfIdleServices(context.localView().catalog, context.deps.node.self)
   if (spared().length === 0) return engine.forward(req, res)
 
   const filters = parseFilters(query, ['label', 'label!', 'until'])

@@ -1,7 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ServiceView } from '#model/service.ts'
-import { seenFromSlot, type TaskView } from '#model/task.ts'
+import { holdsSlot, seenFromSlot, type TaskView } from '#model/task.ts'
 import { checkOtherWriters } from '../homes/placement.ts'
 import { explain, type Explanation, type NodeRejection } from '../scheduler/explain.ts'
 import { notActive, type TaskRequirements } from '../scheduler/filters.ts'
@@ -70,7 +70,7 @@ interface NodeSlot extends SlotInProgress {
  */
 function slotsOf(changeSet: ChangeSet, service: ServiceView, scheduler: Scheduler): NodeSlot[] {
   const tasksByNode = Map.groupBy(
-    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
+    changeSet.tasksOf(service.id).filter(holdsSlot),
     (task) => task.node,
   )
   return changeSet.nodes().flatMap((node) => {

@@ -1,7 +1,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import type { ServiceView } from '#model/service.ts'
-import { holdsSlot, seenFromSlot, type TaskView } from '#model/task.ts'
+import { hasRun, holdsSlot, newestFirst, seenFromSlot, type TaskView } from '#model/task.ts'
 import {
   isAsleep,
   canaryOnTrial,
@@ -10,6 +10,7 @@ import {
   type CanaryState,
 } from '#model/traffic/state.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
+import { classifyTaskMounts } from '#model/volumes/mounts.ts'
 import { pickSlotsByData } from '../homes/kept-mounts.ts'
 import { advanceCanary, fillCanary, stableServiceOf } from './canary.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
@@ -55,7 +56,8 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
 
 /**
  * Stops the tasks of slots. If a person asked for that, their history is removed, as in Swarm. A sleep
- * and the autoscaler keep it, because an operator may need the logs later.
+ * and the autoscaler keep it, because an operator may need the logs later. A stopped service keeps the
+ * tasks whose containers hold its volumes.
  */
 function releaseSlots(
   changeSet: ChangeSet,
@@ -67,10 +69,27 @@ function releaseSlots(
   if (slots.size === 0 && !isStopped) return
   const isAutomatic =
     !isStopped && (mesh.traffic.scale !== null || isAsleep(changeSet.trafficOf(id), service))
+  const holders = isStopped ? lastTasksWithVolumes(changeSet, service) : []
   for (const task of changeSet.tasksOf(id)) {
-    if (slots.has(task.slot) && isAutomatic) vacateTask(changeSet, task)
+    if (holders.includes(task) || (slots.has(task.slot) && isAutomatic)) vacateTask(changeSet, task)
     else if (slots.has(task.slot) || (isStopped && task.body.IsVacated)) removeTask(changeSet, task)
   }
+}
+
+/**
+ * Lists the last task that has run in each slot on each node, if it mounts a local volume. As under
+ * Compose, its stopped container keeps `docker volume prune` from deleting the data.
+ */
+function lastTasksWithVolumes(changeSet: ChangeSet, service: ServiceView): TaskView[] {
+  const mountsVolume = (task: TaskView): boolean =>
+    classifyTaskMounts(task, service).some(
+      (mount) => !mount.isBind && mount.class !== 'disposable' && mount.class !== 'shared',
+    )
+  const started = changeSet
+    .tasksOf(service.id)
+    .filter((task) => task.desired !== 'remove' && hasRun(task) && mountsVolume(task))
+  const bySlot = Map.groupBy(started, ({ slot, node }) => `${slot} ${node}`)
+  return [...bySlot.values()].flatMap((tasks) => newestFirst(tasks).slice(0, 1))
 }
 
 /**

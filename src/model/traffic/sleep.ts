@@ -5,6 +5,7 @@ import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import { formatGoDuration } from '../formats/units.ts'
 import { nodeById } from '../node.ts'
 import { namespaceLabel, serviceById, serviceByName, type ServiceView } from '../service.ts'
+import { isScaledToZero } from '../service-mode.ts'
 import { newestFirst, tasksOfNode, type TaskView } from '../task.ts'
 import { classifyTaskMounts } from '../volumes/mounts.ts'
 import { volumesOfTask } from '../volumes/volume.ts'
@@ -106,14 +107,16 @@ export function volumesOfSleepers(catalog: CatalogReader, node: NodeId): Map<str
 
 /**
  * Returns the tasks on a node whose containers no prune may remove, because they hold the logs, the image and
- * the volumes of a service that sleeps, is falling asleep or is waking: of each slot the last one that ran.
+ * the volumes of a service that is stopped, sleeps, is falling asleep or is waking: of each slot the last one
+ * that ran.
  */
-export function lastTasksOfSleepers(catalog: CatalogReader, node: NodeId): TaskView[] {
-  const tasks = tasksOfNode(catalog, node).filter(
-    ({ serviceId, state, body }) =>
-      (state === 'running' || body.IsVacated === true) &&
-      Boolean(serviceById(catalog, serviceId)?.mesh.traffic.sleep),
-  )
+export function lastTasksOfIdleServices(catalog: CatalogReader, node: NodeId): TaskView[] {
+  const tasks = tasksOfNode(catalog, node).filter(({ serviceId, state, body }) => {
+    const service = serviceById(catalog, serviceId)
+    if (service === undefined) return false
+    if (isScaledToZero(service.mode)) return body.IsVacated === true
+    return (state === 'running' || body.IsVacated === true) && service.mesh.traffic.sleep !== null
+  })
   const slots = Map.groupBy(tasks, ({ serviceId, slot }) => `${serviceId}.${slot}`)
   return [...slots.values()].flatMap((slot) => newestFirst(slot).slice(0, 1))
 }
@@ -135,7 +138,10 @@ export function sleepersWithoutContainer(
   node: NodeId,
   existing: ReadonlySet<string>,
 ): string[] {
-  const byService = Map.groupBy(lastTasksOfSleepers(catalog, node), ({ serviceId }) => serviceId)
+  const byService = Map.groupBy(
+    lastTasksOfIdleServices(catalog, node),
+    ({ serviceId }) => serviceId,
+  )
   return [...byService].flatMap(([id, tasks]) => {
     const [last] = newestFirst(tasks)
     const service = serviceById(catalog, id)

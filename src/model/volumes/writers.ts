@@ -8,7 +8,7 @@ import { cleanPath } from '../formats/posix-path.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { nodesOf } from '../node.ts'
 import { oneOffsOf, serviceById, servicesOf, type ServiceView } from '../service.ts'
-import { runningAtMs, tasksOfService, type TaskView } from '../task.ts'
+import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '../task.ts'
 import { suitsAll } from './claims.ts'
 import { isKeptFolder, withKeptFolders } from './kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, writesData, type ClassifiedMount } from './mounts.ts'
@@ -169,7 +169,7 @@ export function findWriterConflict(
         ),
     )
   const hasUsed = (user: ServiceView, volume: string): boolean =>
-    tasksOn(user, volume, (task) => isLive(task) || runningAtMs(task) !== null)
+    tasksOn(user, volume, (task) => isLive(task) || (holdsSlot(task) && runningAtMs(task) !== null))
 
   // This spares most services the search.
   const written = writtenMountsOf(catalog, service).filter((it) => !it.isPerSlot)

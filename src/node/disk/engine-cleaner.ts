@@ -15,7 +15,7 @@ import {
 import { neededImageKeys } from '#model/disk/needed-images.ts'
 import type { NodeCleanup } from '#model/responses/extensions.ts'
 import { endedAtMs, taskById } from '#model/task.ts'
-import { lastTasksOfSleepers, sleepersWithoutContainer } from '#model/traffic/sleep.ts'
+import { lastTasksOfIdleServices, sleepersWithoutContainer } from '#model/traffic/sleep.ts'
 import { isUnreachable } from '../containers/engine-fault.ts'
 import type { EngineStorage, StoredContainer } from './engine-storage.ts'
 import type { PulledImages } from './pulled-images.ts'
@@ -121,8 +121,8 @@ export class EngineCleaner {
       }
     }
 
-    // The last containers of a sleeping service stay.
-    const spared = new Set(lastTasksOfSleepers(catalog, node).map(({ id }) => id))
+    // The last containers of a stopped or sleeping service stay.
+    const spared = new Set(lastTasksOfIdleServices(catalog, node).map(({ id }) => id))
     const users = containers.map((container) =>
       spared.has(container.taskId)
         ? { ...container, endedAtMs: null }

@@ -57,7 +57,7 @@ export function addClusterCommands(program: Command, withSession: WithSession): 
       'Free disk space on all nodes. This removes the images that meshd pulled and no ' +
         'longer needs, and the containers of ended tasks with their logs. It keeps the ' +
         'current and the previous image of each service, the images that you pulled or built ' +
-        'yourself, the last containers of sleeping services, and all named volumes.',
+        'yourself, the last containers of stopped and sleeping services, and all named volumes.',
     )
     .option('--dry-run', 'Only list what would be removed')
     .option('-y, --yes', 'Do not ask for confirmation')

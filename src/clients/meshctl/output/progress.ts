@@ -28,7 +28,7 @@ export function progressOf(
   tasks: readonly ApiTask[],
   upToDate: ReadonlySet<string>,
 ): ServiceProgress {
-  const current = newestPerSlot(tasks)
+  const current = newestPerSlot(tasks.filter(({ IsVacated }) => IsVacated !== true))
   const live = current.filter(isLive)
   const finished = current.filter((task) => !isLive(task) && task.Status.State === 'complete')
   const failed = current.filter((task) => !isLive(task) && hasFailed(task))

@@ -108,6 +108,7 @@ export async function waitUntilStarted(
     const started = (await tasksOf(session, awaited)).filter(
       (it) =>
         it.DesiredState !== 'remove' &&
+        it.IsVacated !== true &&
         (['running', 'complete'].includes(it.Status.State) || hasFailed(it)),
     )
     return awaited.every(({ ID }) => started.some(({ ServiceID }) => ServiceID === ID))

@@ -13,6 +13,7 @@ import {
   withNextExecution,
   withRuns,
 } from '#model/jobs/job.ts'
+import { holdsSlot } from '#model/task.ts'
 import {
   correctedDueMs,
   missedAfterMs,
@@ -73,9 +74,8 @@ function reconcileRuns(
     service.mesh.schedule === null
   const runs = runsOf(status)
   const open = runs.filter((run, at) => isRunning(run) || (at === 0 && reachesLaterNodes))
-  const tasksByRun = Map.groupBy(
-    changeSet.tasksOf(service.id).filter((task) => task.desired !== 'remove'),
-    (task) => open.find(({ JobIteration }) => JobIteration.Index === task.body.JobIteration?.Index),
+  const tasksByRun = Map.groupBy(changeSet.tasksOf(service.id).filter(holdsSlot), (task) =>
+    open.find(({ JobIteration }) => JobIteration.Index === task.body.JobIteration?.Index),
   )
   for (const task of tasksByRun.get(undefined) ?? []) {
     if (task.isRunnable) stopTask(changeSet, task, 'updated')

@@ -127,7 +127,7 @@ function observationsOf(catalog: CatalogReader, service: ServiceView): MountObse
     })
   })
 
-  // The catalog forgets the tasks of a stopped service.
+  // The catalog may forget the tasks of a stopped service.
   const known = isIdle ? repositoriesOf(catalog).flatMap(({ Mount }) => Mount ?? []) : []
   const ofRepositories = known.flatMap(({ Node, Source: source }) => {
     const node = nodeById(catalog, Node)

@@ -11,7 +11,7 @@ import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { servingOf, withReplicas } from '#model/service.ts'
 import {
-  lastTasksOfSleepers,
+  lastTasksOfIdleServices,
   planWake,
   planWakeAfterLoss,
   sleepersWithoutContainer,
@@ -89,7 +89,7 @@ test('the last container of each slot is spared from falling asleep until its su
   const cluster = sleepy()
   const spared = (): string[] =>
     [...cluster.members.keys()]
-      .flatMap((node) => lastTasksOfSleepers(cluster.catalog, node).map(({ id }) => id))
+      .flatMap((node) => lastTasksOfIdleServices(cluster.catalog, node).map(({ id }) => id))
       .sort()
   const running = (): string[] => cluster.running.map(({ id }) => id).sort()
   const first = running()
