@@ -278,6 +278,8 @@ export interface VolumeRecord {
   readonly isShared?: true
   /** The `device` option of a local volume, such as the directory of `o=bind`. No other node uses it. */
   readonly device?: string
+  /** The folder that has the data, if a link leads to it. */
+  readonly realPath?: string
   /** What is at the path of a kept folder, unless that is a folder. */
   readonly pathKind?: 'file' | 'missing'
   /** Stands for its driver and options; see `optionsKeyOf`. Absent for a plain volume. */
@@ -560,6 +562,13 @@ export interface RestorePointRecord {
   readonly error?: string
   /** By volume id: why the node cannot copy a volume. */
   readonly refused?: Readonly<Record<string, string>>
+  /**
+   * The ids of the volumes that lack room. They are among the `refused` ones; or a rollback has failed with
+   * `error`, and would work without their other restore points.
+   */
+  readonly withoutRoom?: readonly string[]
+  /** A step on which the node is working. `step` is then 0, so that a leader of 1.3 sees no report. */
+  readonly begunStep?: number
   /** For a `DataComparison`: a digest of the differences, which is empty if there are none. */
   readonly digest?: string
 }

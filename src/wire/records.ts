@@ -206,6 +206,8 @@ const restorePointRecord: z.ZodType<RestorePointRecord> = z.object({
   step: count,
   error: line.exactOptional(),
   refused: boundedRecord(idText, line, maxCopiedVolumes).exactOptional(),
+  withoutRoom: z.array(idText).max(maxCopiedVolumes).exactOptional(),
+  begunStep: count.exactOptional(),
   digest: idText.or(z.literal('')).exactOptional(),
 })
 
@@ -252,6 +254,7 @@ const volumeRecord: z.ZodType<VolumeRecord> = z.object({
   isUnconfirmed: z.literal(true).exactOptional(),
   isShared: z.literal(true).exactOptional(),
   device: text.exactOptional(),
+  realPath: text.startsWith('/').exactOptional(),
   pathKind: z.enum(['file', 'missing']).exactOptional(),
   optionsKey: z.uint32().exactOptional(),
   isOpaque: z.literal(true).exactOptional(),

@@ -53,6 +53,7 @@ export interface BeginContext {
 const maxSpecsLength = 512 * 1024
 
 const excludedReason = 'a label excludes it from backups'
+const partReason = "a label excludes it, or it is another stack's kept folder"
 
 /**
  * Returns the changes that give a stack a restore point for a deploy. There are none if it has no kept data.
@@ -137,7 +138,7 @@ function planRestorePoint(
           ...(ExcludedParts && { ExcludedParts }),
         })
         for (const Name of (ExcludedParts ?? []).map((part) => `${volume.name}/${part}`)) {
-          omitted.set(Name, { Name, Reason: excludedReason, IsExcluded: true })
+          omitted.set(Name, { Name, Reason: partReason, IsExcluded: true })
         }
       }
     }

@@ -20,6 +20,7 @@ import { withSilentNodes } from './survey.ts'
 export function followRecords(store: HomeStore): void {
   for (const stored of store.volumes.all()) {
     let volume = store.volumes.replace(stored, withDeviceOfSpecs(store, stored.body))
+    volume = store.volumes.replace(volume, withRealPath(store, volume))
     volume = store.volumes.replace(volume, withExcludedParts(store.catalog, volume.body))
     if (volume.body.Transfer !== undefined) continue
     volume = store.volumes.replace(volume, withSilentNodes(store, volume))
@@ -53,6 +54,15 @@ function withHistory(
   const { hasData = false, marker, isOpaque } = volumeRecordOf(reader, home, name) ?? {}
   const isCurrent = isOpaque ? body.Setup === undefined : marker?.id === id && marker.epoch >= epoch
   return hasData && isCurrent && !body.HasHadData ? { ...body, HasHadData: true } : body
+}
+
+/** Returns the body with `RealPath` as the home reports it. It stays while the data is missing. */
+function withRealPath(reader: HomeReader, { name, home, body }: VolumeView): Volume {
+  const record = home === null ? undefined : volumeRecordOf(reader, home, name)
+  const RealPath = record?.realPath ?? (record?.hasData ? undefined : body.RealPath)
+  if (RealPath === body.RealPath) return body
+  const { RealPath: _before, ...rest } = body
+  return { ...rest, ...(RealPath !== undefined && { RealPath }) }
 }
 
 /** Returns the body with `IsFile` as the home reports it. A path that is missing keeps what it was. */

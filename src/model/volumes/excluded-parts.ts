@@ -35,23 +35,33 @@ function excludedPlacesOf(use: VolumeUse): string[] {
     .map((path) => cleanPath(`${placeInVolume(use)}/${path.slice(target.length)}`))
 }
 
-/** Returns the path of a kept folder, or of the folder behind a volume with `o=bind`. */
-const folderOf = ({ Name, Device = Name }: Volume): string | null =>
-  isKeptFolder(Device) ? cleanPath(Device) : null
+/** Lists the paths of a kept folder, or of the folder behind a volume: as it is mounted, and without links. */
+const pathsOf = ({ Name, Device = Name, RealPath = '' }: Volume): string[] =>
+  [Device, RealPath].filter(isKeptFolder).map(cleanPath)
 
-/** By path: the volumes whose folders lie below it. */
+/** A kept folder in another folder, and its absolute path in that. */
+interface InnerFolder {
+  readonly volume: Volume
+  readonly place: string
+}
+
+/** By path: the kept folders that lie below it. */
 const keptFoldersBelow = memoize((objects: readonly StoredObject[]) => {
-  const below = new Map<string, Volume[]>()
+  const below = new Map<string, InnerFolder[]>()
   for (const volume of objects.map((object) => typedBody('volume', object))) {
-    const folder = folderOf(volume)
-    const above = folder === null ? [] : pathsDownTo(folder).slice(0, -1)
-    for (const path of above) below.getOrInsert(path, []).push(volume)
+    for (const folder of pathsOf(volume)) {
+      for (const path of pathsDownTo(folder).slice(0, -1)) {
+        below.getOrInsert(path, []).push({ volume, place: folder.slice(path.length) })
+      }
+    }
   }
   return below
 })
 
-const innerFoldersOf = (catalog: CatalogReader, { Name, Home }: Volume): Volume[] =>
-  (keptFoldersBelow(catalog.list('volume')).get(Name) ?? []).filter((it) => it.Home === Home)
+const innerFoldersOf = (catalog: CatalogReader, outer: Volume): InnerFolder[] =>
+  pathsOf(outer)
+    .flatMap((path) => keptFoldersBelow(catalog.list('volume')).get(path) ?? [])
+    .filter(({ volume }) => volume.Home === outer.Home && volume.Name !== outer.Name)
 
 const usesOf = (catalog: CatalogReader, volume: Volume): VolumeUse[] =>
   servicesOfVolume(catalog, volume).flatMap((service) =>
@@ -64,23 +74,35 @@ const usesOf = (catalog: CatalogReader, volume: Volume): VolumeUse[] =>
 const stacksOf = (all: readonly VolumeUse[]) =>
   new Set(all.flatMap(({ service, mount }) => (mount.isWritable ? [stackOfService(service)] : [])))
 
-/** Lists the places in a kept folder that are kept folders of other stacks. */
+/** Lists the places in a volume at which its services mount data that they want backed up. */
+const wantedPlacesOf = (uses: readonly VolumeUse[]): string[] =>
+  uses.filter(({ mount }) => mount.isWritable && !mount.isExcluded).map(placeInVolume)
+
+/**
+ * Lists the places in a folder that are kept folders of other stacks. One that has lost its writers, as by
+ * `stack rm`, stays what it was: a stack that has replaced its own mount by the folder around it needs that data.
+ */
 function foreignPlacesOf(
   catalog: CatalogReader,
-  volume: Volume,
+  outer: Volume,
   uses: readonly VolumeUse[],
 ): string[] {
   const own = stacksOf(uses)
-  return innerFoldersOf(catalog, volume)
-    .filter((inner) => !stacksOf(usesOf(catalog, inner)).isSubsetOf(own))
-    .flatMap((inner) => folderOf(inner)?.slice(volume.Name.length) ?? [])
+  const isForeign = ({ volume, place }: InnerFolder): boolean => {
+    const stacks = stacksOf(usesOf(catalog, volume))
+    if (stacks.size > 0) return !stacks.isSubsetOf(own)
+
+    const wasExcluded = outer.ExcludedParts?.some((part) => containsPath(`/${part}`, place))
+    return wasExcluded === true && !wantedPlacesOf(uses).some((it) => containsPath(place, it))
+  }
+  return innerFoldersOf(catalog, outer)
+    .filter(isForeign)
+    .map(({ place }) => place)
 }
 
 /** Lists the excluded parts. One that a label names is backed up if another mount has wanted data in it. */
 function excludedPartsOf(uses: readonly VolumeUse[], foreign: readonly string[]): string[] {
-  const wanted = uses
-    .filter(({ mount }) => mount.isWritable && !mount.isExcluded)
-    .map(placeInVolume)
+  const wanted = wantedPlacesOf(uses)
   const labelled = [...new Set(uses.flatMap(excludedPlacesOf))].filter(
     (place) => place !== '/' && !wanted.some((it) => containsPath(place, it)),
   )

@@ -4,10 +4,11 @@ import { dirname, join } from 'node:path'
 import QuickLRU from 'quick-lru'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Mount } from '#model/container-spec.ts'
+import { cleanPath } from '#model/formats/posix-path.ts'
 import type { MarkerProof, VolumeMarker, VolumeRecord } from '#model/observed.ts'
 import type { ForeignWriter } from '#model/volumes/foreign-writers.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
-import { storageOfDriver } from '#model/volumes/mounts.ts'
+import { maxVolumeNameLength, storageOfDriver } from '#model/volumes/mounts.ts'
 import { proveMarker } from '#wire/marker-proof.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import {
@@ -131,7 +132,8 @@ export class DiskVolumes implements LocalVolumes {
     const options = device === undefined ? {} : { device }
     if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
     const { record, file } = await readFolder(paths, device)
-    return { ...record, ...this.#prove(file), ...options, ...(await listSetAside(paths)) }
+    const link = await findRealPath(device ?? paths.data)
+    return { ...record, ...this.#prove(file), ...options, ...link, ...(await listSetAside(paths)) }
   }
 
   /** @param isKnown - The catalog has the folder. Otherwise only its marker or a copy is reported. */
@@ -144,7 +146,7 @@ export class DiskVolumes implements LocalVolumes {
     if (await isShared(device, root)) return { exists: true, hasData: true, isShared: true }
 
     const pathKind = await pathKindOf(device)
-    const place = { device, ...(pathKind && { pathKind }) }
+    const place = { device, ...(pathKind && { pathKind }), ...(await findRealPath(device)) }
     if (!(await isWritable(root))) {
       return { exists: true, hasData: await hasData(device), isOpaque: true, ...place }
     }
@@ -221,6 +223,13 @@ async function isShared(path: string, dataRoot: string): Promise<boolean> {
   if (path.startsWith(`${dataRoot}/`) && isOnSharedFileSystem(table, dataRoot)) return false
   if (isOnSharedFileSystem(table, path)) return true
   return isOnSharedFileSystem(table, await realpath(path).catch(() => path))
+}
+
+/** Returns the field of a record that says where a path leads, if it has a link in it. */
+async function findRealPath(path: string): Promise<Pick<VolumeRecord, 'realPath'>> {
+  const realPath = path.startsWith('/') ? await realpath(path).catch(() => null) : null
+  const isLinked = realPath !== null && realPath !== cleanPath(path)
+  return isLinked && realPath.length <= maxVolumeNameLength ? { realPath } : {}
 }
 
 const isWritable = (path: string): Promise<boolean> =>

@@ -44,7 +44,7 @@ const partsOf = ({ view }: HomeCluster) => {
   return [ExcludedParts, FormerlyExcludedParts]
 }
 
-test("another stack's folder is an excluded part of the folder around it, for as long as that stack has it", () => {
+test("another stack's folder is an excluded part of the folder around it, also once that stack is gone", () => {
   const cluster = withFolder(member('files', bind('/srv/db')))
   cluster.setRecord('b', '/srv/db/shop', filled)
   cluster.deploy('inner', member('shop', bind('/srv/db/shop')))
@@ -53,10 +53,41 @@ test("another stack's folder is an excluded part of the folder around it, for as
     volumesOf(cluster.view.catalog).map(({ name, body }) => [name, body.ExcludedParts])
   assert.deepEqual(Object.fromEntries(parts()), { '/srv/db': ['shop'], '/srv/db/shop': undefined })
 
-  cluster.deploy('inner', member('shop', bind('/srv/shop')))
+  cluster.removeService('inner')
   cluster.wait(4000)
-  assert.equal(Object.fromEntries(parts())['/srv/db'], undefined)
+  assert.deepEqual(partsOf(cluster), [['shop'], undefined])
+
+  cluster.deploy('successor', member('files', bind('/srv/db/shop')))
+  cluster.wait(4000)
+  assert.deepEqual(partsOf(cluster), [undefined, ['shop']])
 })
+
+test('a stack that mounts the folder around its former one has all of that backed up', () => {
+  const cluster = withFolder(member('shop', bind('/srv/db')))
+  cluster.setRecord('b', '/srv', filled)
+  cluster.deploy('db', member('shop', bind('/srv')))
+  cluster.wait(4000)
+  assert.ok(cluster.homes.includes('/srv@b'))
+  assert.ok(volumesOf(cluster.catalog).every(({ body }) => body.ExcludedParts === undefined))
+})
+
+for (const [linked, inner, links] of [
+  ['the inner folder', '/mnt/shop', { '/mnt/shop': '/srv/db/shop' }],
+  ['the outer folder', '/disk/shop', { '/srv/db': '/disk' }],
+] as const) {
+  test(`a folder is found in another if a link leads to ${linked}`, () => {
+    const cluster = withFolder(member('files', bind('/srv/db')))
+    cluster.setRecord('b', inner, filled)
+    cluster.deploy('inner', member('shop', bind(inner)))
+    cluster.wait(4000)
+    for (const [name, realPath] of Object.entries(links)) {
+      const record = cluster.view.observed.volumes.get(idOf('b'))?.get(name) ?? assert.fail()
+      cluster.setRecord('b', name, { ...record, realPath })
+    }
+    cluster.wait(4000)
+    assert.deepEqual(partsOf(cluster), [['shop'], undefined])
+  })
+}
 
 test("so is the folder behind another stack's volume with o=bind", () => {
   const cluster = withFolder(member('files', bind('/srv/db')))

@@ -161,6 +161,15 @@ test('a node without volumes lists them again as soon as events may have been mi
   keeper.close()
 })
 
+test('a folder behind a link is reported with the path to which that leads', async (context) => {
+  const { root, volumes } = await setUp(context, null)
+  const [real, linked] = [join(root, 'disk/app'), join(root, 'srv/app')]
+  await mkdir(real, { recursive: true })
+  await symlink('disk', join(root, 'srv'))
+  const realPathOf = async (path: string) => (await volumes.look(path, path)).realPath
+  assert.deepEqual([await realPathOf(linked), await realPathOf(real)], [real, undefined])
+})
+
 test('a kept folder has its marker elsewhere, and is recognized when it or a part is not mounted', async (context) => {
   const { root, volumes } = await setUp(context, null)
   const folder = join(root, 'srv/app')
