@@ -6,6 +6,7 @@ import { dataRemedies } from '#model/remedies.ts'
 import { homesOf, maxCopiedBytes } from '#model/volumes/restore-point.ts'
 import type { CopiedVolume, RestorePoint } from '#model/volumes/restore-point.ts'
 import { usableBytes } from '../copy/programs.ts'
+import { checkProgram } from '../copy/versions.ts'
 import {
   catchUp,
   findStaleCopies,
@@ -36,19 +37,22 @@ function openCopy(place: Place, { Id }: RestorePoint, context: StepContext): Pro
 /**
  * Copies the volumes while their tasks run, and keeps the last changes few until the phase ends.
  *
- * @param onCopied - Gets, by volume id, the lasting reasons for which volumes cannot be copied.
+ * @param onCopied - Gets, by volume id, the lasting reasons for which volumes cannot be copied; and the ids of
+ *   those that only lack room.
  * @throws For any other failure. It is one of the whole restore point.
  */
 export async function copyWhileRunning(
   point: RestorePoint,
   volumes: readonly CopiedVolume[],
   context: MakingContext,
-  onCopied: (refused: Record<string, string>) => void,
+  onCopied: (refused: Record<string, string>, withoutRoom: string[]) => void,
 ): Promise<void> {
   const { engine, clock, signal } = context
   const refused: Record<string, string> = {}
   const ids = new Map<PointCopy, string>()
+  const lacking = await findLackOfRsync()
   await forAll(volumes, async (volume) => {
+    if (lacking !== null) return (refused[volume.ID] = lacking)
     const place = await openCopiedVolume(volume, context).catch(unlessOnlyLabelHelps)
     if (typeof place === 'string') return (refused[volume.ID] = place)
     if (place.isOwnDevice) return (refused[volume.ID] = 'it is a device of its own')
@@ -61,6 +65,7 @@ export async function copyWhileRunning(
 
   // The smallest come first, so that a lack of room leaves out few.
   const stale = await findStaleCopies([...ids.keys()], context, { maxBytes: maxCopiedBytes })
+  const withoutRoom: string[] = []
   let plannedBytes = 0
   for (const it of stale.toSorted((left, right) => neededBytesOf(left) - neededBytesOf(right))) {
     const id = ids.get(it.copy) ?? ''
@@ -69,6 +74,7 @@ export async function copyWhileRunning(
       refused[id] = `it has more than the limit of ${maxCopiedBytes / 1024 ** 3} GiB`
     } else if (plannedBytes + bytes > (await usableBytes(it.copy.place.paths.directory))) {
       refused[id] = `the disk has no room for ${humanBytes(bytes)} more`
+      withoutRoom.push(id)
     } else plannedBytes += bytes
   }
 
@@ -77,7 +83,7 @@ export async function copyWhileRunning(
     stale.filter(({ copy }) => fits(copy)),
     context,
   )
-  onCopied(refused)
+  onCopied(refused, withoutRoom)
 
   const copies = [...ids.keys()].filter(fits)
   for (
@@ -90,6 +96,14 @@ export async function copyWhileRunning(
       .then((found) => catchUp(found, context))
       .catch(() => {})
   }
+}
+
+/** Says that rsync is missing or too old, if it is. Such a node lacks restore points, but must take deploys. */
+async function findLackOfRsync(): Promise<string | null> {
+  const found = await checkProgram('rsync')
+  if (!('problem' in found)) return null
+  const { text, remedy } = found.problem
+  return remedy?.code === 'install' || remedy?.code === 'upgrade' ? text : null
 }
 
 /** Returns the text of a failure whose remedy is to exclude the volume, and throws any other. */

@@ -25,7 +25,13 @@ import { listKeptFolders } from '../volumes/kept-folders.ts'
 import { exists, volumePaths } from '../volumes/volume-files.ts'
 import { compareData } from './compare-data.ts'
 import { copyWhileRunning, finishRestorePoint } from './make-copies.ts'
-import { blockVolume, checkRollback, installRollback, prepareRollback } from './roll-back.ts'
+import {
+  blockVolume,
+  checkRollback,
+  CrowdedRollbackError,
+  installRollback,
+  prepareRollback,
+} from './roll-back.ts'
 import { keptIdsOf, type StepContext } from './step-context.ts'
 
 /** What the runner needs of the daemon. */
@@ -113,9 +119,12 @@ export class RestorePointRunner implements AsyncDisposable {
       node.publish(`restore-point/${id}`, null)
       this.#work.delete(id)
     }
-    for (const request of requests) if (!this.#work.has(request.id)) this.#begin(request)
 
-    await this.#removeUnusedCopies(points)
+    // A step may need the room of the copies that have given way to it.
+    await this.#removeUnusedCopies(points).finally(() => {
+      if (signal.aborted) return
+      for (const request of requests) if (!this.#work.has(request.id)) this.#begin(request)
+    })
   }
 
   #phaseOf(point: RestorePoint): Request {
@@ -127,14 +136,17 @@ export class RestorePointRunner implements AsyncDisposable {
     })
     const steps: Partial<Record<RestorePointPhase, Step>> = {
       copying: (context, report) =>
-        copyWhileRunning(point, volumes, making(context), (reasons) => {
+        copyWhileRunning(point, volumes, making(context), (reasons, withoutRoom) => {
           const refused = Object.entries(reasons).map(
             ([key, text]) => [key, shorten(text)] as const,
           )
-          report({ refused: Object.fromEntries(refused) })
+          report({ refused: Object.fromEntries(refused), withoutRoom })
         }),
-      finishing: (context, report) =>
-        finishRestorePoint(point, volumes, making(context)).then(() => report({})),
+      finishing: async (context, report) => {
+        this.#deps.node.publish(`restore-point/${id}`, { step: 0, begunStep: step })
+        await finishRestorePoint(point, volumes, making(context))
+        report({})
+      },
       checking: (context, report) => checkRollback(point, volumes, context).then(() => report({})),
       preparing: (context, report) =>
         prepareRollback(point, volumes, context).then(() => report({})),
@@ -183,9 +195,12 @@ export class RestorePointRunner implements AsyncDisposable {
       signal.throwIfAborted()
       await perform({ ...this.#deps, signal }, report)
     }
-    this.#enqueue(names, () =>
-      run().catch((error: unknown) => report({ error: shorten(describeFault(error)) })),
-    )
+    const reportFailure = (error: unknown): void => {
+      const isCrowded = error instanceof CrowdedRollbackError
+      const withoutRoom = isCrowded ? volumes.map(({ ID }) => ID) : []
+      report({ error: shorten(describeFault(error)), withoutRoom })
+    }
+    this.#enqueue(names, () => run().catch(reportFailure))
   }
 
   /**

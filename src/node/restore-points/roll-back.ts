@@ -5,12 +5,17 @@
 import { mkdir, rename } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { toNodeError } from '#model/node-errors.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import type { CopiedVolume, RestorePoint } from '#model/volumes/restore-point.ts'
+import { volumeById } from '#model/volumes/volume.ts'
+import type { VolumeUser } from '../containers/engine-volumes.ts'
 import { createListFolder, TreeScan } from '../copy/changed-files.ts'
 import { runCommands } from '../copy/commands.ts'
-import { copyFault, removeTree, syncFileSystems } from '../copy/programs.ts'
+import { copyFault, diskUsage, removeTree, syncFileSystems } from '../copy/programs.ts'
 import { walkTrees } from '../copy/tree-walk.ts'
 import { forAll, isUnchanged } from '../data/consistent-copy.ts'
+import { foreignUsersOf } from '../data/foreign-users.ts'
 import { usersOfPlaces, type Place } from '../data/place.ts'
 import {
   keepingCommands,
@@ -20,7 +25,7 @@ import {
 } from '../data/replace.ts'
 import type { ChangedPlace } from '../data/replace.ts'
 import { findSavedCopy, pointsOf, readBaseline, writeCopyState } from '../data/saved-copies.ts'
-import type { SavedCopy } from '../data/saved-copies.ts'
+import { savedCopiesRoot, type SavedCopy } from '../data/saved-copies.ts'
 import {
   exists,
   readMarkerFile,
@@ -42,21 +47,27 @@ type Reversal = Return & ChangedPlace & { readonly isUnchanged: boolean }
 /** Most files with several links that are counted in a copy. With more, it counts as shared. */
 const maxLinkedFiles = 500_000
 
+const roomRemedies = [dataRemedies.freeSpace, dataRemedies.freeSpaceOrMoveFiles]
+
 const outgoingOf = ({ directory }: SavedCopy): string => join(directory, 'outgoing')
 
 const lostCopy = ({ name }: Place): Error =>
   copyFault(`the copy of volume ${name} is no longer there`)
 
+/** The failure of a rollback that would have room if its volumes had no other restore point. */
+export class CrowdedRollbackError extends Error {}
+
 /**
  * Finds what would end a rollback. It changes nothing, and tasks may still run.
  *
- * @throws MeshError `volume/copy-failed`.
+ * @throws MeshError `volume/copy-failed`, or CrowdedRollbackError.
  */
 export async function checkRollback(
   point: RestorePoint,
   volumes: readonly CopiedVolume[],
   context: StepContext,
 ): Promise<{ readonly returns: Return[]; readonly reversals: Reversal[] }> {
+  const { catalog, signal } = context
   const returns: Return[] = []
   await forAll(volumes, async (volume) => {
     const place = await openCopiedVolume(volume, context, {})
@@ -65,36 +76,78 @@ export async function checkRollback(
     returns.push({ place, saved })
   })
 
-  const renamed = await findRenamable(returns, point, context)
+  const views = point.Volumes.flatMap(({ ID }) => volumeById(catalog(), ID) ?? [])
+  requireNoWriter(foreignUsersOf(await usersOfReturns(returns, context), views, catalog()))
+
+  const others = keptIdsOf(catalog()).difference(new Set([point.Id]))
+  const unshared = returns.filter(({ saved }) => others.isDisjointFrom(new Set(pointsOf(saved))))
+  const renamed = await findRenamable(unshared, ({ saved }) => saved.data, signal)
   const reversals = await scanAll(
     returns.filter((it) => !renamed.includes(it)),
     context,
   )
-  await forAll(reversals, async ({ place, copy, scan, isUnchanged: isSame }) => {
-    const room = { asideBytes: scan.changedBytes, mayUseReserve: true }
-    if (!isSame) await requireReplaceable(place, copy, context.signal, room)
+  await requireReversible(reversals, 0, signal).catch(async (error: unknown) => {
+    const { text, remedy } = toNodeError(error)
+    const lacksRoom = roomRemedies.some(({ code }) => code === remedy?.code)
+    throw lacksRoom && (await wouldFitAlone(reversals, signal))
+      ? new CrowdedRollbackError(text)
+      : error
   })
   return { returns, reversals }
 }
 
-/** Lists the plain volumes whose copy no other restore point has, and that shares no file with another folder. */
+const usersOfReturns = (returns: readonly Return[], { engine }: StepContext) =>
+  usersOfPlaces(
+    engine.volumes,
+    returns.map(({ place }) => place),
+  )
+
+function requireNoWriter(users: readonly VolumeUser[]): void {
+  const writer = users.find(({ isWriter }) => isWriter)
+  if (writer !== undefined) throw copyFault(`container ${writer.name} writes to it`)
+}
+
+/** @param freedBytes - Space that counts as free. The changes of all volumes are set aside on one disk. */
+async function requireReversible(
+  reversals: readonly Reversal[],
+  freedBytes: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const changed = reversals.filter((it) => !it.isUnchanged)
+  const changedBytes = changed.reduce((sum, { scan }) => sum + scan.changedBytes, 0)
+  const room = { asideBytes: Math.max(0, changedBytes - freedBytes), mayUseReserve: true }
+  await forAll(changed, ({ place, copy }) => requireReplaceable(place, copy, signal, room))
+}
+
+/** Whether the volumes could return if their other copies were removed. Those must not go for nothing. */
+async function wouldFitAlone(
+  reversals: readonly Reversal[],
+  signal: AbortSignal,
+): Promise<boolean> {
+  const rootOf = ({ place }: Return): string => savedCopiesRoot(place.paths)
+  const changed = reversals.filter((it) => !it.isUnchanged)
+  let freedBytes = 0
+  for (const it of changed) {
+    freedBytes += (await diskUsage(rootOf(it), signal)) - (await diskUsage(it.copy, signal))
+  }
+
+  const renamed = await findRenamable(changed, rootOf, signal)
+  const rest = changed.filter((it) => !renamed.includes(it))
+  return requireReversible(rest, freedBytes, signal).then(
+    () => true,
+    () => false,
+  )
+}
+
+/** Lists the plain volumes whose folder `rootOf` shares no file with another folder. */
 async function findRenamable(
   returns: readonly Return[],
-  { Id }: RestorePoint,
-  { catalog, signal }: StepContext,
+  rootOf: (it: Return) => string,
+  signal: AbortSignal,
 ): Promise<Return[]> {
-  const others = keptIdsOf(catalog()).difference(new Set([Id]))
   const trees = returns
-    .filter(
-      ({ place, saved }) =>
-        place.kind === 'plain' && others.isDisjointFrom(new Set(pointsOf(saved))),
-    )
-    .map((it) => ({
-      it,
-      root: it.saved.data,
-      excluded: [],
-      unseenLinks: new Map<string, number>(),
-    }))
+    .filter(({ place }) => place.kind === 'plain')
+    .map((it) => ({ it, root: rootOf(it), excluded: [], unseenLinks: new Map<string, number>() }))
 
   await walkTrees(trees, { signal, isLive: false }, ({ type, inode, links }, { unseenLinks }) => {
     if (type === 'd' || unseenLinks.size > maxLinkedFiles) return
@@ -150,12 +203,7 @@ export async function prepareRollback(
   })
 
   const { returns, reversals } = await checkRollback(point, volumes, context)
-  const users = await usersOfPlaces(
-    engine.volumes,
-    returns.map(({ place }) => place),
-  )
-  const writer = users.find(({ isWriter }) => isWriter)
-  if (writer !== undefined) throw copyFault(`container ${writer.name} writes to it`)
+  requireNoWriter(await usersOfReturns(returns, context))
 
   await using lists = await createListFolder()
   const commands = []

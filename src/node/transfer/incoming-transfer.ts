@@ -23,6 +23,7 @@ import { copyFault, diskUsage, removeTree, syncFileSystems, usableBytes } from '
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { createDestination, findDestinationFolder, openDestination } from '../data/destination.ts'
 import type { Destination } from '../data/destination.ts'
+import { foreignUsersOf } from '../data/foreign-users.ts'
 import { isHostFolder, placeAt, usersOfPlaces, type Place } from '../data/place.ts'
 import { requireReplaceable } from '../data/replace.ts'
 import { findSourceCopy } from '../data/source-copy.ts'
@@ -441,7 +442,12 @@ export class IncomingTransfer {
     return { engine, volume, node, isHome: volume.home === self, isMove: source.Kind === 'node' }
   }
 
-  async #requireUnused({ id, name, home }: VolumeView, place: Place): Promise<void> {
+  /** @param haveTasksStopped - Before that, only the containers count that the transfer does not stop. */
+  async #requireUnused(
+    { id, name, home }: VolumeView,
+    place: Place,
+    haveTasksStopped = true,
+  ): Promise<void> {
     const { engine, self, view } = this.#deps
     const node = this.#nameOf(self)
     if (
@@ -449,7 +455,8 @@ export class IncomingTransfer {
     ) {
       throw copyFault(`${node} is the home of another volume named ${name}`)
     }
-    const users = await usersOfPlaces(engine, [place])
+    const all = await usersOfPlaces(engine, [place])
+    const users = haveTasksStopped ? all : foreignUsersOf(all, this.#volumes, view().catalog)
     // A reader would keep the `_data` that is renamed. The folder of an operator stays in its place.
     const reader = home === self && place.path === place.paths.data ? users[0] : undefined
     const user = users.find(({ isWriter }) => isWriter) ?? reader
@@ -536,6 +543,7 @@ export class IncomingTransfer {
   async #requireInstallable(parts: readonly Part[]): Promise<void> {
     for (const part of parts) {
       const place = await this.#placeOf(part)
+      await this.#requireUnused(part.volume, place, false)
       if (place.kind !== 'plain') await requireReplaceable(place, part.paths.incoming, this.#signal)
     }
   }

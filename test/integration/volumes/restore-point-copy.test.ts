@@ -11,10 +11,12 @@ import { readMarkerFile } from '#node/volumes/volume-files.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { DataSite } from '#test/support/volumes/data-site.ts'
 import { buildTree, changeTree, describeTree, shellIn } from '#test/support/volumes/file-tree.ts'
+import { LoopDisk } from '#test/support/volumes/loop-disk.ts'
 
-async function createSite(kind: 'volume' | 'folder' | 'file') {
+async function createSite(kind: 'volume' | 'folder' | 'file', rootMib?: number) {
   await using scope = new AsyncDisposableStack()
   const { path: base } = scope.use(await mkdtempDisposable(join(tmpdir(), 'point-')))
+  const disk = rootMib === undefined ? null : scope.use(new LoopDisk(join(base, 'a'), rootMib))
   const folder = join(base, kind === 'volume' ? 'a/volumes/data/_data' : 'folder')
   mkdirSync(folder, { recursive: true })
   shellIn(folder, 'echo good >rows; mkdir uploads; echo 1 >uploads/a')
@@ -23,7 +25,7 @@ async function createSite(kind: 'volume' | 'folder' | 'file') {
   const site = scope.use(new DataSite({ base, name: kind === 'volume' ? 'data' : live, live }))
   await site.mark()
   const dataOf = async (id: string) => (await findSavedData(site.paths(), id)) ?? assert.fail(id)
-  return Object.assign(scope.move(), { base, folder, site, dataOf })
+  return Object.assign(scope.move(), { base, folder, site, dataOf, disk })
 }
 
 /** Describes a copy, whose files other copies may share. */
@@ -148,6 +150,65 @@ test('a rollback that cannot work is found while the tasks run', async () => {
   shellIn(folder, 'mount -t tmpfs -o size=1m tmpfs uploads')
   scope.defer(() => void shellIn(folder, 'umount uploads'))
   await assert.rejects(site.enter('second', 'checking'), /uploads has too little space/)
+})
+
+test('a container that no rollback or restore would stop is found while the tasks run', async () => {
+  await using point = await createSite('volume')
+  const { site } = point
+  await site.backUp()
+  await site.makeRestorePoint()
+
+  site.users = [{ name: 'by-hand', isWriter: true, isOwnTask: false }]
+  await assert.rejects(site.enter('first', 'checking'), /container by-hand writes/)
+  await assert.rejects(site.restore(), /container by-hand on a uses/)
+  assert.deepEqual(site.stages, ['copying', 'failed'])
+
+  site.users = [{ name: 'task', taskId: 'ending', isWriter: true, isOwnTask: true }]
+  await site.enter('first', 'checking')
+})
+
+/** Returns the volumes for which a step has reported a lack of room. */
+const withoutRoom = (step: Promise<void>) =>
+  step.then(
+    () => assert.fail('it has succeeded'),
+    ({ cause }) => cause.withoutRoom,
+  )
+
+for (const kind of ['volume', 'folder'] as const) {
+  test(`the other restore points of a ${kind} are asked to give way only if that makes room`, async () => {
+    await using point = await createSite(kind, 32)
+    const { site, folder, disk } = point
+    const write = (size: string) =>
+      shellIn(folder, `head -c ${size} /dev/urandom >table; sync -f .`)
+    write('4M')
+    await site.settle()
+    await site.makeRestorePoint('first')
+    write('1M')
+    await site.makeRestorePoint('second')
+    const good = contentOf(folder)
+
+    write('6M')
+    using _ = disk?.fillTo(0.99)
+    assert.deepEqual(await withoutRoom(site.enter('third', 'copying')), ['v'])
+    const helps = kind === 'volume' ? ['v'] : []
+    assert.deepEqual(await withoutRoom(site.enter('second', 'checking')), helps)
+    if (kind === 'folder') write('2M')
+    assert.deepEqual(await withoutRoom(site.enter('second', 'checking')), ['v'])
+
+    site.removeRestorePoint('first')
+    await site.enter('second', 'checking')
+    await site.rollBack('second')
+    assert.deepEqual(contentOf(folder), good)
+  })
+}
+
+test('a node without rsync leaves its volumes out, and reports no failure', async () => {
+  await using point = await createSite('volume')
+  using scope = new DisposableStack()
+  scope.adopt(process.env['PATH'], (path) => (process.env['PATH'] = path))
+  process.env['PATH'] = point.folder
+  const { cause } = await point.site.enter('first', 'copying').catch((error) => error)
+  assert.deepEqual([cause.error, cause.refused], [undefined, { v: 'rsync is not installed' }])
 })
 
 test('a rollback that fails later is reported, and no task starts until it has succeeded', async () => {

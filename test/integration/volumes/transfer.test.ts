@@ -552,13 +552,13 @@ test('a restore copies a folder that was set aside exactly, on its node or to an
 
 test('an empty start undoes itself beside a reader, and otherwise keeps the data for good', async () => {
   await using pair = await Pair.start()
-  const start = async (): Promise<void> => {
+  const start = async (lateUsers: VolumeUser[] = []): Promise<void> => {
     pair.begin('a', { Cause: 'restore', Source: { Kind: 'empty' } })
     await pair.reach('copied')
+    pair.users['a'] = lateUsers
     pair.enter('installing')
   }
-  pair.users['a'] = [{ name: 'reader', isWriter: false } as VolumeUser]
-  await start()
+  await start([{ name: 'reader', isWriter: false } as VolumeUser])
   assert.match(await pair.reach('failed'), /container reader/)
   pair.abort()
   await pair.expectEntries('a', ['_data', 'meshd.json'])

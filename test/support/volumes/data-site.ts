@@ -56,6 +56,10 @@ export class DataSite implements AsyncDisposable {
   #step = 0
   /** What the engine says of files that only the task sees. */
   hidden = ''
+  /** The containers that mount the data. */
+  users: Partial<VolumeUser>[] = []
+  /** The stages that the last transfer has reported. */
+  stages: string[] = []
 
   constructor(site: DataSiteOptions) {
     this.#site = site
@@ -161,7 +165,7 @@ export class DataSite implements AsyncDisposable {
     const failure = record()?.error ?? record()?.refused?.['v']
     if (failure === undefined) return
     if (phase === 'copying') this.putRestorePoint(id, 'skipped')
-    throw new Error(failure)
+    throw new Error(failure, { cause: record() })
   }
 
   putRestorePoint(Id: string, Phase: string): void {
@@ -184,6 +188,7 @@ export class DataSite implements AsyncDisposable {
     using network = new StreamNetwork()
     using _ = new TransferSender(await this.#transferContext('a', network))
     let record: Partial<TransferRecord> = {}
+    const stages: string[] = (this.stages = [])
     await new IncomingTransfer({ ...transfer, Phase: 'copying' }, [volume()], {
       ...(await this.#transferContext(to, to === 'a' ? null : network)),
       signal,
@@ -192,6 +197,7 @@ export class DataSite implements AsyncDisposable {
         void shellIn(this.#site.base, `rmdir '${folder}'; cp -a backup '${folder}'`),
       report(change) {
         record = { ...record, ...change }
+        if (change.stage) stages.push(change.stage)
         if (change.stage === 'copied') enter(to === 'a' ? 'installing' : 'stopping')
       },
     }).run()
@@ -229,7 +235,7 @@ export class DataSite implements AsyncDisposable {
       create: async () => void mkdirSync(this.paths(node).data, { recursive: true }),
       remove: async () => {},
       findHiddenFiles: async () => (this.hidden ? { text: this.hidden } : null),
-      usersOf: async (): Promise<VolumeUser[]> => [],
+      usersOf: async () => this.users as VolumeUser[],
     }
     return {
       self: idOf(node),

@@ -31,12 +31,15 @@ const maxTaskWaitMs = 15 * 60_000
 const idleMs = 5000
 
 /**
- * Longest time for which a restore point keeps a service from serving, in all its phases and whatever the homes
- * do. It is half of what visitors wait, and a daemon has time to restart.
+ * Longest time for which a restore point keeps a service from serving, in all its phases, while a home is
+ * silent. It is half of what visitors wait, and a daemon has time to restart.
  */
 const maxHoldMs = 15_000
 
-/** The part of that time in which the other tasks on its data may stop. */
+/** The same while each home that is awaited works on the last changes. A busy disk can take long to flush them. */
+const maxBusyHoldMs = 120_000
+
+/** The part of `maxHoldMs` in which the other tasks on its data may stop. */
 const maxStopWaitMs = 5000
 
 /** Returns the restore point after the next step, or null if no deploy has followed its start. */
@@ -88,13 +91,15 @@ function isSiteDown({ changeSet, point }: OwnerPass, id: string): boolean {
 const hasHeld = (pass: OwnerPass, limitMs: number): boolean =>
   pass.point.HeldAtMs !== undefined && pass.hasPassed(pass.point.HeldAtMs, limitMs)
 
-const describeDelay = (pass: OwnerPass, node: NodeId): string =>
-  `${pass.nameOf(node)} was not ready within the ${maxHoldMs / 1000} s that visitors may wait`
+const describeDelay = (pass: OwnerPass, node: NodeId, limitMs = maxHoldMs): string =>
+  `${pass.nameOf(node)} was not ready within the ${limitMs / 1000} s that visitors may wait`
 
 function afterCopying(pass: OwnerPass): RestorePoint | null {
   const { changeSet, point, services } = pass
   const failure = findFailure(pass)
   if (failure !== null) return giveUp(pass, failure)
+  const lackOfRoom = point.IsRequired ? findLackOfRoom(pass) : null
+  if (lackOfRoom !== null) return abort(pass, lackOfRoom)
 
   const silent = homesOf(point).find((home) => pass.reportOf(home) === undefined)
   if (silent !== undefined) {
@@ -132,6 +137,16 @@ function findFailure(pass: OwnerPass): RestorePointObstacle | null {
   for (const home of homesOf(pass.point)) {
     const Err = pass.reportOf(home)?.error
     if (Err !== undefined) return { Reason: `${pass.nameOf(home)} cannot copy the data`, Err }
+  }
+  return null
+}
+
+/** Finds a volume whose copy does not fit. Unlike the other reasons to leave data out, that comes unannounced. */
+function findLackOfRoom(pass: OwnerPass): RestorePointObstacle | null {
+  for (const { ID, Name, Home } of pass.point.Volumes) {
+    const { withoutRoom = [], refused = {} } = pass.reportOf(Home) ?? {}
+    const Err = withoutRoom.includes(ID) ? refused[ID] : undefined
+    if (Err !== undefined) return { Reason: `${pass.nameOf(Home)} cannot copy ${Name}`, Err }
   }
   return null
 }
@@ -179,13 +194,23 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
   const failure = findFailure(pass)
   if (failure !== null) return giveUp(pass, failure)
 
-  const silent = homesOf(point).find((home) => pass.reportOf(home) === undefined)
-  if (silent === undefined) {
+  const awaited = homesOf(point).filter((home) => pass.reportOf(home) === undefined)
+  if (awaited.length === 0) {
     return { ...inPhase(point, 'ready', changeSet.nowMs), FinishedAtMs: changeSet.nowMs }
   }
-  const isLate = hasHeld(pass, maxHoldMs) || pass.hasLasted(maxCopyMs)
-  return isLate ? giveUp(pass, { Reason: describeDelay(pass, silent) }) : point
+
+  for (const home of awaited) {
+    const limitMs = isWorking(pass, home) ? maxBusyHoldMs : maxHoldMs
+    const isLate = hasHeld(pass, limitMs) || pass.hasLasted(maxCopyMs)
+    if (isLate) return giveUp(pass, { Reason: describeDelay(pass, home, limitMs) })
+  }
+  return point
 }
+
+/** Whether a home is up, and has begun the current phase. */
+const isWorking = ({ changeSet: { observed }, point }: OwnerPass, home: NodeId): boolean =>
+  observed.restorePoints?.get(home)?.get(point.Id)?.begunStep === point.Step &&
+  isPresent(presenceOf(observed, home))
 
 const giveUp = (pass: OwnerPass, obstacle: RestorePointObstacle): RestorePoint =>
   pass.point.IsRequired ? abort(pass, obstacle) : skip(pass, obstacle)

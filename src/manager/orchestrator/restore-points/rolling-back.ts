@@ -10,6 +10,7 @@ import {
   isInPlace,
   homesOf,
   inPhase,
+  restorePointsOf,
   volumesByRollback,
   type RestorePoint,
   type RestorePointObstacle,
@@ -34,6 +35,10 @@ export function advanceRollback(pass: OwnerPass): RestorePoint {
   }
   if (point.Phase === 'installing') return install(pass)
 
+  const crowding = findCrowdingPoints(pass)
+  for (const id of crowding) changeSet.replaceRestorePoint(id, null)
+  if (crowding.length > 0) return inPhase(point, point.Phase, changeSet.nowMs)
+
   const obstacle = findObstacle(pass)
   if (obstacle !== null) return giveUp(pass, obstacle)
 
@@ -51,6 +56,19 @@ export function advanceRollback(pass: OwnerPass): RestorePoint {
   }
   if (!areVolumesUnused(pass)) return point
   return point.Phase === 'holding' ? inPhase(point, 'preparing', changeSet.nowMs) : commit(pass)
+}
+
+/** Lists the other restore points that give way, because a home has found that the rollback fits only without them. */
+function findCrowdingPoints(pass: OwnerPass): string[] {
+  const cramped = pass.point.Volumes.filter(({ ID, Home }) =>
+    pass.reportOf(Home)?.withoutRoom?.includes(ID),
+  ).map(({ ID }) => ID)
+  return restorePointsOf(pass.changeSet.catalog)
+    .filter(
+      ([, { Phase, Volumes }]) =>
+        Phase === 'ready' && Volumes.some(({ ID }) => cramped.includes(ID)),
+    )
+    .map(([id]) => id)
 }
 
 /** Finds what ends a rollback that has changed nothing yet. */

@@ -233,6 +233,55 @@ test('a stopped site waits for a silent home for 15 s, and then gets its former 
   assert.deepEqual([shop.point.Phase, shop.started], ['ready', ['db db', 'web v2']])
 })
 
+test('a home that works on the last changes gets two minutes, for as long as it is up', () => {
+  const shops = [new Shop(), new Shop(), new Shop()] as const
+  for (const shop of shops) {
+    shop.release({ web: 'v2' })
+    shop.finish('copying')
+    shop.finish('finishing', { b: { step: 0, begunStep: shop.point.Step } })
+    shop.wait(40_000)
+  }
+  const [slow, hanging, dying] = shops
+  slow.finish('finishing')
+  hanging.wait(80_000)
+  dying.setMember('b', 'dead')
+  dying.wait(1000)
+  assert.deepEqual(
+    shops.map(({ point }) => point.Phase),
+    ['ready', 'aborted', 'aborted'],
+  )
+})
+
+test('without room the old version keeps serving, unless the deploy has accepted that', () => {
+  const [required, optional] = [false, true].map((IsOptional) => {
+    const shop = new Shop()
+    const { id } = shop.site
+    shop.release({ web: 'v2' }, { IsOptional })
+    const { ID } = shop.point.Volumes.find(({ Name }) => Name === 'rows') ?? assert.fail()
+    shop.finish('copying', { b: { refused: { [ID]: 'no room' }, withoutRoom: [ID] } })
+    const serves = shop.tasksOf('web').some((it) => it.id === id && it.isRunnable)
+    return [shop.point.Phase, serves, shop.point.Omitted.map(({ Name }) => Name)]
+  })
+  assert.deepEqual(required, ['aborted', true, []])
+  assert.deepEqual(optional, ['finishing', false, ['rows']])
+})
+
+test('other restore points give way to a rollback that lacks room, once', () => {
+  const shop = new Shop()
+  for (const web of ['v2', 'v3']) {
+    shop.startRelease({ web })
+    shop.wait(10_000)
+  }
+  const { Id, Volumes } = shop.point
+  const cramped = { error: 'no room', withoutRoom: Volumes.map(({ ID }) => ID) }
+  shop.beginRollback()
+  shop.finish('checking', { b: cramped })
+  assert.deepEqual([shop.point.Phase, idsOf(shop)], ['checking', [Id]])
+
+  shop.finish('checking', { b: cramped })
+  assert.deepEqual([shop.point.Phase, shop.point.Obstacle?.Err], ['ready', 'no room'])
+})
+
 test('an aborted deploy starts no task of its own, and leaves a start-first service running', () => {
   const shop = new Shop()
   shop.deploy('api', { on: 'a', mounts: [], Labels, UpdateConfig: { Order: 'start-first' } })

@@ -20,7 +20,7 @@ import { HomeCluster, volumeMount } from '../homes/home-cluster.ts'
 
 export const Labels = { [namespaceLabel]: 'shop' }
 
-type Report = Omit<RestorePointRecord, 'step'>
+type Report = Partial<RestorePointRecord>
 
 interface ReleaseOptions {
   /** It has the number of the deploy before it. */

@@ -1,0 +1,30 @@
+// Tells the containers that a replacement stops from those that would still have the data in use.
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { serviceById, serviceByName, stackOfService } from '#model/service.ts'
+import { taskById } from '#model/task.ts'
+import type { VolumeView } from '#model/volumes/volume.ts'
+import type { VolumeUser } from '../containers/engine-volumes.ts'
+
+/**
+ * Selects the users of some volumes that no restore and no rollback stops: the containers that are no tasks of
+ * this node, and the tasks of other stacks that mount the data without having it as a kept volume.
+ */
+export function foreignUsersOf(
+  users: readonly VolumeUser[],
+  volumes: readonly VolumeView[],
+  catalog: CatalogReader,
+): VolumeUser[] {
+  const ids = new Set(volumes.map(({ id }) => id))
+  const services = volumes
+    .flatMap(({ body }) => body.Services)
+    .flatMap((name) => serviceByName(catalog, name) ?? [])
+  const owners = new Set(services.map((service) => stackOfService(service) ?? service.id))
+
+  return users.filter(({ isOwnTask, taskId }) => {
+    if (!isOwnTask) return true
+    const task = taskById(catalog, taskId)
+    const service = task?.isRunnable ? serviceById(catalog, task.serviceId) : undefined
+    if (service === undefined || task?.body.KeptVolumes?.some((id) => ids.has(id))) return false
+    return !owners.has(stackOfService(service) ?? service.id)
+  })
+}
