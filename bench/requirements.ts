@@ -97,6 +97,7 @@ const needs = {
   'push-first': [...engines, ...registry, ...history],
   'stack-cost': [...engines, 'rsync', 'micromamba'],
   'restore-point': [...engines, ...registry, 'rsync'],
+  pause: [...engines, ...registry, 'initdb', 'pgbench', 'rsync'],
   volume: [...engines, ...registry, 'tc', 'initdb', 'pgbench', 'rsync'],
   backup: [...engines, 'restic', 'rclone', 'openssl', 'micromamba'],
   commands: [...engines, ...history, 'restic', 'rclone', 'rsync'],

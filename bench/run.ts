@@ -24,6 +24,7 @@ import { measureLink } from './link/measure-link.ts'
 import { measureLostNode, measureSilentNode } from './lost-node.ts'
 import { measureManyNodes } from './nodes.ts'
 import { measureOverlay } from './overlay.ts'
+import { measurePause } from './pause.ts'
 import { measureChangeCost, measureLoad } from './scale/measure-scale.ts'
 import { measureScheduling } from './scale/scheduling.ts'
 import { measureSites } from './sites/measure-sites.ts'
@@ -83,6 +84,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'push-first': (options) => measureFirstPush({ rounds: 3, megabytes: 200, ...options }),
   'stack-cost': (options) => measureStackCost({ rounds: 3, services: 200, ...options }),
   'restore-point': (options) => measureRestorePoint({ rounds: 3, megabytes: 1000, ...options }),
+  pause: (options) => measurePause({ rounds: 3, megabytes: 1000, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
   backup: (options) => measureBackup({ rounds: 3, megabytes: 1000, ...options }),
   commands: (options) => measureCommands({ rounds: 5, services: 20, megabytes: 500, ...options }),

@@ -24,6 +24,10 @@ const warmMs = 3000
 const port = 15_432
 const rsyncPort = 18_730
 
+/** Returns the scale at which pgbench's database has about this size. */
+export const scaleOf = (megabytes: number): number =>
+  Math.max(1, Math.round((megabytes - otherMegabytes) / megabytesPerScale))
+
 interface VolumeOptions {
   readonly rounds: number
   readonly megabytes: number
@@ -45,7 +49,7 @@ export async function measureVolume({ rounds, megabytes }: VolumeOptions): Promi
   const setup: Setup = { fixture, database, entry: bystander }
   await using ledger = new Ledger([() => fixture.connect(setup.entry, port)])
   await ledger.waitForWrites()
-  const scale = Math.max(1, Math.round((megabytes - otherMegabytes) / megabytesPerScale))
+  const scale = scaleOf(megabytes)
   printProgress('filling the database')
   await run(pgbench(setup, '--initialize', '--quiet', '--init-steps=dtGvp', `--scale=${scale}`))
   // Otherwise the first stop would also have to write out what was loaded.
