@@ -5,15 +5,24 @@ import type { RecordKey } from '#mesh/discovery/types.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { VolumeRecord } from '#model/observed.ts'
 import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
-import { diskUsage } from '../copy/programs.ts'
+import { runCopyProgram } from '../copy/programs.ts'
 import { measureDisk } from './measure-disk.ts'
 import { CopyTimes } from './copy-times.ts'
 import { volumePaths } from './volume-files.ts'
 
+/** A volume of this node. */
+export interface NamedRecord {
+  readonly name: string
+  readonly record: VolumeRecord
+}
+
 /** What `VolumeSizes` measures with, and where it publishes. */
 export interface VolumeSizesDeps {
-  /** Returns the bytes on disk. It may reject. */
-  readonly measure: (name: string, record: VolumeRecord, signal: AbortSignal) => Promise<number>
+  /** Returns the bytes on disk of each volume, or null if it cannot be read. It may reject. */
+  readonly measure: (
+    volumes: readonly NamedRecord[],
+    signal: AbortSignal,
+  ) => Promise<readonly (number | null)[]>
   /** Returns the used bytes of the file system that has the volume, or null. It may reject. */
   readonly measureFileSystem: (name: string, record: VolumeRecord) => Promise<number | null>
   /** Returns the time of the last write to each copy of a volume, by folder name. It may reject. */
@@ -56,6 +65,8 @@ const startupMs = 250
  * because the start of a confined program alone takes 0.1 s of CPU.
  */
 const pausePerFolderMs = 600
+/** Plain volumes up to this size are measured together, because the start of `du` costs more than its walk. */
+const batchLimits = { bytes: 16 * 2 ** 20, volumes: 250 }
 const maxRestMs = 6 * 3_600_000
 /**
  * An idle volume is not measured while its file system's usage changes by less than `bytes`, for at
@@ -65,7 +76,7 @@ const quiet = { bytes: 2 ** 20, maxMs: 30 * 60_000 }
 
 /**
  * Adds sizes to the records that a `VolumeKeeper` publishes, and passes them on to the gossip. It
- * measures one volume at a time.
+ * runs one measurement at a time.
  */
 export class VolumeSizes {
   readonly #deps: VolumeSizesDeps
@@ -154,10 +165,19 @@ export class VolumeSizes {
         this.#foldersAtMs =
           nowMs + [...this.#volumes.keys()].filter(isOfFolder).length * pausePerFolderMs
       }
-      await this.#measure(...next)
+      await this.#measure(this.#batchOf(next, nowMs))
     }
     this.#nextAtMs = Infinity
     this.#schedule()
+  }
+
+  /** Adds to a small volume the others that are small, and have passed half of their interval. */
+  #batchOf(first: [RecordKey, Measured], nowMs: number): [RecordKey, Measured][] {
+    if (!isSmall(first[1])) return [first]
+    const others = [...this.#volumes].filter(
+      ([, it]) => it !== first[1] && isSmall(it) && it.dueMs - it.intervalMs / 2 <= nowMs,
+    )
+    return [first, ...others].slice(0, batchLimits.volumes)
   }
 
   /**
@@ -179,18 +199,37 @@ export class VolumeSizes {
     return isQuiet
   }
 
-  async #measure(key: RecordKey, volume: Measured): Promise<void> {
-    const { measure, dateCopies, clock } = this.#deps
-    const { signal } = this.#closed
-    const name = key.slice(keyPrefix.length)
-    if (await this.#isQuiet(name, volume)) return
+  async #measure(batch: readonly [RecordKey, Measured][]): Promise<void> {
+    const { measure, clock } = this.#deps
+    const due = []
+    for (const [key, volume] of batch) {
+      const name = key.slice(keyPrefix.length)
+      if (await this.#isQuiet(name, volume)) continue
+      due.push({ key, volume, name, record: volume.record })
+    }
+    if (due.length === 0) return
 
     const startedMs = clock.monotonicMs()
+    const sizes = await measure(due, this.#closed.signal).catch(() => [])
+    const tookMs = (clock.monotonicMs() - startedMs) / due.length
+    for (const [at, { key, volume }] of due.entries()) {
+      await this.#update(key, volume, sizes[at] ?? null, tookMs)
+    }
+  }
+
+  /** Dates the copies of a volume that has been measured, publishes what is new, and sets its next time. */
+  async #update(
+    key: RecordKey,
+    volume: Measured,
+    bytes: number | null,
+    tookMs: number,
+  ): Promise<void> {
+    const { dateCopies, clock } = this.#deps
+    const { signal } = this.#closed
+    const name = key.slice(keyPrefix.length)
     // Three digits are enough to read, and spare the gossip a record for every write.
-    const sizeBytes = await measure(name, volume.record, signal).then(
-      (bytes) => (bytes < 2 ** 20 ? bytes : roundToThreeDigits(bytes)),
-      () => null,
-    )
+    const sizeBytes = bytes === null || bytes < 2 ** 20 ? bytes : roundToThreeDigits(bytes)
+    const startedMs = clock.monotonicMs() - tookMs
     const times = await dateCopies(name, volume.record, signal).catch(() => ({}))
     const endedMs = clock.monotonicMs()
 
@@ -215,6 +254,10 @@ export class VolumeSizes {
 
 const isOfFolder = (key: RecordKey): boolean => isKeptFolder(key.slice(keyPrefix.length))
 
+/** Whether a volume is small, and lies in no other. `du` counts a file only once. */
+const isSmall = ({ sizeBytes, record: { device, realPath } }: Measured): boolean =>
+  sizeBytes !== null && sizeBytes <= batchLimits.bytes && (device ?? realPath) === undefined
+
 const contentOf = (record: VolumeRecord) => [record.hasData, record.folders, record.writtenAtMs]
 
 /** Returns the measurements of the volumes below an engine's data root. */
@@ -223,7 +266,7 @@ export function diskMeasures(
 ): Pick<VolumeSizesDeps, 'measure' | 'measureFileSystem' | 'dateCopies'> {
   const times = new CopyTimes()
   return {
-    measure: async (name, record, signal) => measureVolume(await dataRoot(), name, record, signal),
+    measure: async (volumes, signal) => measureVolumes(await dataRoot(), volumes, signal),
     measureFileSystem: async (name, record) =>
       (await measureDisk(folderOf(await dataRoot(), name, record)))?.space.used ?? null,
     dateCopies: async (name, record, signal) =>
@@ -238,16 +281,30 @@ function roundToThreeDigits(bytes: number): number {
 }
 
 /**
- * Returns the bytes that a volume's data takes on disk, without other file systems below it.
+ * Returns the bytes that the data of each volume takes on disk, without other file systems below it. It is null
+ * for a volume that cannot be read.
  *
  * @throws MeshError `volume/copy-failed` if `du` fails.
  */
-export const measureVolume = (
+export async function measureVolumes(
   dataRoot: string,
-  name: string,
-  record: VolumeRecord,
+  volumes: readonly NamedRecord[],
   signal: AbortSignal,
-): Promise<number> => diskUsage(folderOf(dataRoot, name, record), signal, ['-xD'])
+): Promise<(number | null)[]> {
+  const folders = volumes.map(({ name, record }) => folderOf(dataRoot, name, record))
+  let output = ''
+  await runCopyProgram('du', ['-s', '-B1', '-xD', '--null', ...folders], {
+    signal,
+    job: { access: 'list', read: folders },
+    onOutput: (text) => void (output += text),
+    // A file may disappear meanwhile.
+    allowedCodes: [1],
+  })
+
+  const lines = String(Buffer.from(output, 'latin1')).matchAll(/(\d+)\t([^\0]*)\0/g)
+  const sizes = new Map(Array.from(lines, ([, bytes, folder]) => [folder, Number(bytes)]))
+  return folders.map((folder) => sizes.get(folder) ?? null)
+}
 
 function folderOf(dataRoot: string, name: string, { device = '' }: VolumeRecord): string {
   const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')

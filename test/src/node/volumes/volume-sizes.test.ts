@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { sleep } from '#mesh/base/clock.ts'
 import type { Json } from '#mesh/base/json.ts'
-import { measureVolume, VolumeSizes } from '#node/volumes/volume-sizes.ts'
+import { measureVolumes, VolumeSizes } from '#node/volumes/volume-sizes.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 
 const filled = { exists: true, hasData: true }
@@ -24,10 +24,12 @@ function start(bytes: Record<string, number>) {
     onChange: () => {},
     measureFileSystem: () => Promise.resolve(Object.values(bytes).reduce((sum, it) => sum + it)),
     dateCopies: async () => ({}),
-    async measure(name) {
-      measured.push(name)
-      if (name === 'slow') await sleep(clock, 10_000)
-      return bytes[name] ?? Promise.reject(new Error('cannot read'))
+    async measure(volumes) {
+      const names = volumes.map(({ name }) => name)
+      measured.push(names.join())
+      if (names.includes('slow')) await sleep(clock, 10_000)
+      if (names.includes('broken')) throw new Error('cannot read')
+      return names.map((name) => bytes[name] ?? null)
     },
   })
   sizes.start()
@@ -58,6 +60,19 @@ test('a slow volume is measured rarely, a shared one never, and a failure harms 
   assert.deepEqual([counts['slow']?.length, counts['nfs']], [1, undefined])
   assert.ok((counts['small']?.length ?? 0) >= 4)
   assert.deepEqual(published.at(-1), ['volume/small', { ...filled, sizeBytes: 2 }])
+})
+
+test('volumes that have turned out small are measured together', async () => {
+  const bytes = { a: 1, b: 2, c: 3, large: 2 ** 30 }
+  const { clock, sizes, measured, published } = start(bytes)
+  for (const name of Object.keys(bytes)) sizes.publish(`volume/${name}`, filled)
+  await clock.run(3000)
+  assert.deepEqual(measured.splice(0), ['a', 'b', 'c', 'large'])
+
+  bytes.b = 20
+  await clock.run(4000)
+  assert.deepEqual(measured, ['a,b,c', 'large'])
+  assert.deepEqual(published.at(-1), ['volume/b', { ...filled, sizeBytes: 20 }])
 })
 
 test('an idle volume is measured again only when its file system changes, or after half an hour', async () => {
@@ -91,8 +106,9 @@ test('the size is that of the data on disk, also in the directory of o=bind', as
   writeFileSync(join(data, 'file'), crypto.getRandomValues(new Uint8Array(65_536)))
   truncateSync(join(data, 'file'), 2 ** 30)
   const { signal } = new AbortController()
-  const bytes = await measureVolume(root.path, 'a', filled, signal)
-  assert.ok(bytes >= 65_536 && bytes < 2 ** 20, String(bytes))
-  assert.equal(await measureVolume(root.path, 'b', { ...filled, device: data }, signal), bytes)
-  await assert.rejects(measureVolume(root.path, 'b', filled, signal), /cannot read/)
+  const plain = ['missing', 'a'].map((name) => ({ name, record: filled }))
+  const [missing, bytes] = await measureVolumes(root.path, plain, signal)
+  assert.ok(missing === null && bytes && bytes >= 65_536 && bytes < 2 ** 20, String(bytes))
+  const bound = { name: 'b', record: { ...filled, device: data } }
+  assert.deepEqual(await measureVolumes(root.path, [bound], signal), [bytes])
 })
