@@ -63,6 +63,14 @@ export const rollOut = (
   options: RolloutOptions,
 ): Promise<void> => new Rollout(session, stack, withIndirectDependencies(steps), options).run()
 
+/** The filter for the services of a poll. Without ids, it has the whole stack. */
+interface ServiceSelection {
+  readonly id?: string[]
+}
+
+/** Most services that a poll names in its query. */
+const maxPolledById = 25
+
 const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
   `${service} ${condition} ${isRequired}`
 
@@ -128,7 +136,7 @@ class Rollout {
     await restorePoint.begin(steps, this.#options.fence)
 
     const hasEnded = await pollUntil(io, async () => {
-      await restorePoint.poll()
+      if (restorePoint.point?.Phase !== 'ready') await restorePoint.poll()
       if (restorePoint.isAborted || verdictOf(this.#members) !== null) skipPending(entries)
       for (const entry of entries) await this.#advance(entry)
       const isSubmitted = !entries.some(isPending)
@@ -141,6 +149,7 @@ class Rollout {
     })
     if (!hasEnded) throw this.#interrupted(entries)
 
+    await restorePoint.poll()
     await this.#printRouteWarnings()
     for (const wait of waitsOf(entries)) for (const it of wait.volumeWarnings) this.#view.warn(it)
     this.#view.end()
@@ -325,10 +334,24 @@ class Rollout {
     )
   }
 
-  /** Polls the submitted services that have not failed. A poll without an answer keeps their last states. */
+  /**
+   * Polls the services. While a few are busy, it leaves out the unchanged ones that have settled, so that its
+   * cost follows the change. The last poll has all.
+   */
   async #poll(entries: readonly RolloutEntry[]): Promise<void> {
+    const busy = entries.filter((it) => it.wait && (it.step.action !== 'keep' || !isSettled(it)))
+    const isFew = busy.length <= Math.min(maxPolledById, entries.length / 2)
+    if (isFew && !busy.every(isSettled)) {
+      await this.#pollEntries(busy, { id: busy.flatMap(({ id }) => id || []) })
+      if (!busy.every(isSettled)) return
+    }
+    await this.#pollEntries(entries, {})
+  }
+
+  /** Polls those that are submitted, and have not failed. A poll without an answer keeps their last states. */
+  async #pollEntries(entries: readonly RolloutEntry[], selection: ServiceSelection): Promise<void> {
     const polled = entries.filter(isWatched)
-    await this.#read(polled).catch(nullIfTransient)
+    await this.#read(polled, selection).catch(nullIfNotFound).catch(nullIfTransient)
     for (const { step, wait } of polled) {
       await wait.checkTime((timeoutMs) => this.#view.timeoutError(step.spec.Name, wait, timeoutMs))
 
@@ -344,14 +367,15 @@ class Rollout {
     }
   }
 
-  /** Reads the whole stack in three requests, and gives each wait its part. */
-  async #read(entries: readonly SubmittedEntry[]): Promise<void> {
+  /** Reads services of the stack in three requests, and gives each wait its part. */
+  async #read(entries: readonly SubmittedEntry[], selection: ServiceSelection): Promise<void> {
     const { client } = this.#session
     const label = [`${namespaceLabel}=${this.#stack}`]
-    const services = await client.services({ label })
+    const services = await client.services({ label, ...selection })
+    const filters = { label, ...(selection.id && { service: services.map(({ ID }) => ID) }) }
     const [tasks, current] = await Promise.all([
-      client.call('GET /tasks', { query: { filters: { label } } }),
-      client.call('GET /tasks', { query: { filters: { label, '_up-to-date': ['true'] } } }),
+      client.call('GET /tasks', { query: { filters } }),
+      client.call('GET /tasks', { query: { filters: { ...filters, '_up-to-date': ['true'] } } }),
     ])
 
     const { deployId } = this.#options

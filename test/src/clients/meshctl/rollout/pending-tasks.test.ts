@@ -112,3 +112,17 @@ test('a deploy goes on if the scheduler cannot be asked', async (t) => {
   assert.deepEqual([code, asked], [6, 1])
   assert.match(err, /why: 0\/1 running: no suitable node\ntry: meshctl service ps/)
 })
+
+test('while one service is busy, the unchanged ones are read only at the start and at the end', async (t) => {
+  const { mesh, deploy } = await start(t, [])
+  const idle = Object.fromEntries(['a', 'b', 'c'].map((name) => [name, { image: 'i' }]))
+  assert.equal((await deploy([], { input: JSON.stringify({ services: idle }) })).code, 0)
+
+  mesh.pendingServices.set('s_db', 'no suitable node')
+  const listing = t.mock.method(MeshClient.prototype, 'services')
+  const input = JSON.stringify({ services: { ...idle, db: unplaceable } })
+  assert.equal((await deploy(['--timeout=60s'], { input })).code, 6)
+  const sizes = await Promise.all(listing.mock.calls.map(async (it) => (await it.result)?.length))
+  assert.deepEqual([sizes.at(-2), sizes.at(-1)], [1, 4])
+  assert.ok(sizes.filter((size) => size === 1).length > 0.8 * sizes.length, sizes.join())
+})
