@@ -98,6 +98,7 @@ export class TransferReceiver implements AsyncDisposable {
     this.#scope.dispose()
     this.#stopped.abort()
     await Promise.all([...this.#jobs.values()].map(({ done }) => done))
+    await this.#sweeps.settled
   }
 
   #update(): void {
