@@ -3,6 +3,7 @@
 import { opendir, readFile, realpath, stat } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { parseMountInfo } from '#platform/kernel/mount-info.ts'
+import { shareReads } from '#platform/runtime/shared-reads.ts'
 
 /** One mount of a container. */
 export interface TaskMount {
@@ -42,6 +43,8 @@ async function hasEntries(folder: string): Promise<boolean> {
 const mountsOf = async (process: number | 'self') =>
   parseMountInfo(await readFile(`/proc/${process}/mountinfo`, 'utf8').catch(() => ''))
 
+const readOwnMounts = shareReads(() => mountsOf('self'))
+
 /**
  * Finds a folder in which the task has files, but which is not the same folder as at that place on
  * the host. It compares the device and inode of the top folder, and of every mount point below it
@@ -70,7 +73,7 @@ export async function findHiddenFolder(
   const ofTask = targets.every(isPoint) ? mounts.filter(({ type }) => !virtualTypes.test(type)) : []
   const below = [
     ...ofTask.flatMap(({ point }) => (isBelow(point, target) ? relative(target, point) : [])),
-    ...(await mountsOf('self')).flatMap(({ point }) =>
+    ...(await readOwnMounts()).flatMap(({ point }) =>
       isBelow(point, real) ? relative(real, point) : [],
     ),
   ]

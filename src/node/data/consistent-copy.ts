@@ -47,8 +47,6 @@ const maxRounds = 4
 /** The size up to which a place is copied faster than a launcher starts. */
 const small = { bytes: 8 * 1024 ** 2, entries: 500 }
 
-const concurrency = 4
-
 /** Whether a place is clearly as it was when its copy equalled it. */
 export const isUnchanged = (scan: TreeScan, baseline: PlaceBaseline | null): boolean =>
   baseline?.digest === scan.digest && scan.newestMs < baseline.sinceMs
@@ -254,6 +252,7 @@ function flush(copies: readonly FolderCopy[], signal: AbortSignal): Promise<void
 export async function forAll<Item>(
   items: readonly Item[],
   step: (item: Item) => Promise<unknown>,
+  concurrency = 4,
 ): Promise<void> {
   await pMap(items, step, { concurrency, stopOnError: false }).catch(
     ({ errors }: AggregateError) => {

@@ -1,9 +1,11 @@
 // Tells whether the data of a stopped service differs from its copies in a restore point.
 import { hash } from 'node:crypto'
 import type { CopiedVolume } from '#model/volumes/restore-point.ts'
+import { TreeScan } from '../copy/changed-files.ts'
 import { digestDifferences, wasWrittenAfter } from '../copy/differences.ts'
 import { copyFault } from '../copy/programs.ts'
-import { forAll } from '../data/consistent-copy.ts'
+import { walkTrees } from '../copy/tree-walk.ts'
+import { forAll, isUnchanged } from '../data/consistent-copy.ts'
 import { findSavedCopy, readBaseline } from '../data/saved-copies.ts'
 import { fileInCopy } from '../volumes/kept-folders.ts'
 import { readOrigin } from '../volumes/volume-origin.ts'
@@ -34,10 +36,17 @@ async function digestChanges(
   context: StepContext,
 ): Promise<string> {
   const { clock, signal } = context
-  const { kind, paths, path: live, excluded } = await openCopiedVolume(volume, context)
+  const { kind, paths, path: live, realPath, excluded } = await openCopiedVolume(volume, context)
   const saved = await findSavedCopy(paths, id)
   const baseline = saved && (await readBaseline(saved, clock.nowMs()))
   if (!baseline) throw copyFault(`the copy of volume ${volume.Name} is no longer there`)
+
+  // One walk settles the usual case of a folder.
+  if (kind !== 'file' && baseline.digest !== undefined) {
+    const scan = new TreeScan({ root: realPath, excluded }, null)
+    await walkTrees([scan], { signal, isLive: true }, (entry) => scan.add(entry))
+    if (isUnchanged(scan, baseline)) return ''
+  }
 
   // meshd's own exchange of an image's files is no change, because the former image gets its files back.
   const { filledAtMs = -Infinity } = (await readOrigin(live)) ?? {}

@@ -29,6 +29,9 @@ const maxBaseAgeMs = 7 * 86_400_000
 /** Pause between two updates of copies that wait for the deploy, as during a long pull. */
 const refreshMs = 15_000
 
+/** How many volumes are looked up at once. Those share a list of the containers, and one of the mounts. */
+const openingConcurrency = 50
+
 function openCopy(place: Place, { Id }: RestorePoint, context: StepContext): Promise<PointCopy> {
   const keptIds = keptIdsOf(context.catalog()).difference(new Set([Id]))
   return PointCopy.open(place, { keptIds, nowMs: context.clock.nowMs() })
@@ -51,17 +54,21 @@ export async function copyWhileRunning(
   const refused: Record<string, string> = {}
   const ids = new Map<PointCopy, string>()
   const lacking = await findLackOfRsync()
-  await forAll(volumes, async (volume) => {
-    if (lacking !== null) return (refused[volume.ID] = lacking)
-    const place = await openCopiedVolume(volume, context).catch(unlessOnlyLabelHelps)
-    if (typeof place === 'string') return (refused[volume.ID] = place)
-    if (place.isOwnDevice) return (refused[volume.ID] = 'it is a device of its own')
+  await forAll(
+    volumes,
+    async (volume) => {
+      if (lacking !== null) return (refused[volume.ID] = lacking)
+      const place = await openCopiedVolume(volume, context).catch(unlessOnlyLabelHelps)
+      if (typeof place === 'string') return (refused[volume.ID] = place)
+      if (place.isOwnDevice) return (refused[volume.ID] = 'it is a device of its own')
 
-    await requireTaskView(engine.volumes, place)
-    const copy = await openCopy(place, point, context)
-    if (clock.nowMs() - (copy.baseline?.freshAtMs ?? 0) > maxBaseAgeMs) copy.baseline = null
-    return ids.set(copy, volume.ID)
-  })
+      await requireTaskView(engine.volumes, place)
+      const copy = await openCopy(place, point, context)
+      if (clock.nowMs() - (copy.baseline?.freshAtMs ?? 0) > maxBaseAgeMs) copy.baseline = null
+      return ids.set(copy, volume.ID)
+    },
+    openingConcurrency,
+  )
 
   // The smallest come first, so that a lack of room leaves out few.
   const stale = await findStaleCopies([...ids.keys()], context, { maxBytes: maxCopiedBytes })
@@ -124,8 +131,11 @@ export async function finishRestorePoint(
   context: MakingContext,
 ): Promise<void> {
   const copies: PointCopy[] = []
-  await forAll(volumes, async (volume) =>
-    copies.push(await openCopy(await openCopiedVolume(volume, context), point, context)),
+  await forAll(
+    volumes,
+    async (volume) =>
+      copies.push(await openCopy(await openCopiedVolume(volume, context), point, context)),
+    openingConcurrency,
   )
 
   const quieting: Quieting = {

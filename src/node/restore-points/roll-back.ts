@@ -51,6 +51,8 @@ const roomRemedies = [dataRemedies.freeSpace, dataRemedies.freeSpaceOrMoveFiles]
 
 const outgoingOf = ({ directory }: SavedCopy): string => join(directory, 'outgoing')
 
+const copiesRootOf = ({ place }: Return): string => savedCopiesRoot(place.paths)
+
 const lostCopy = ({ name }: Place): Error =>
   copyFault(`the copy of volume ${name} is no longer there`)
 
@@ -124,14 +126,13 @@ async function wouldFitAlone(
   reversals: readonly Reversal[],
   signal: AbortSignal,
 ): Promise<boolean> {
-  const rootOf = ({ place }: Return): string => savedCopiesRoot(place.paths)
   const changed = reversals.filter((it) => !it.isUnchanged)
   let freedBytes = 0
   for (const it of changed) {
-    freedBytes += (await diskUsage(rootOf(it), signal)) - (await diskUsage(it.copy, signal))
+    freedBytes += (await diskUsage(copiesRootOf(it), signal)) - (await diskUsage(it.copy, signal))
   }
 
-  const renamed = await findRenamable(changed, rootOf, signal)
+  const renamed = await findRenamable(changed, copiesRootOf, signal)
   const rest = changed.filter((it) => !renamed.includes(it))
   return requireReversible(rest, freedBytes, signal).then(
     () => true,

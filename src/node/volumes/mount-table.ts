@@ -2,6 +2,7 @@
 import { lstat, readFile } from 'node:fs/promises'
 import type { SwarmHostFacts } from '#model/cluster/swarm-import.ts'
 import { parseMountInfo, type MountEntry } from '#platform/kernel/mount-info.ts'
+import { shareReads } from '#platform/runtime/shared-reads.ts'
 
 const networkTypes =
   /^(?:nfs4?|cifs|smb3|ceph|glusterfs|lustre|gfs2|ocfs2|afs|beegfs|gpfs|pvfs2|fuse(?:\..+)?)$/
@@ -11,8 +12,9 @@ const localFuseTypes: ReadonlySet<string> = new Set(['fuse.fuse-overlayfs', 'fus
 const isSharedType = (type: string): boolean => networkTypes.test(type) && !localFuseTypes.has(type)
 
 /** Returns the mounts that this process sees, or none if they cannot be read. */
-export const readMountTable = (): Promise<string> =>
-  readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
+export const readMountTable: () => Promise<string> = shareReads(() =>
+  readFile('/proc/self/mountinfo', 'utf8').catch(() => ''),
+)
 
 /** The table that was parsed last. It rarely changes, and has a line for each container. */
 let parsed = { text: '', mounts: parseMountInfo('') }
@@ -36,8 +38,9 @@ export const isMountPoint = (mountInfo: string, path: string): boolean =>
  * @param folder - Absolute, and without links.
  */
 export async function mountsBelow(mountInfo: string, folder: string): Promise<string[]> {
-  const points = new Set(mountsOf(mountInfo).map(({ point }) => point))
-  const inner = [...points].filter((point) => point.startsWith(`${folder}/`))
+  const prefix = `${folder}/`
+  const below = mountsOf(mountInfo).filter(({ point }) => point.startsWith(prefix))
+  const inner = [...new Set(below.map(({ point }) => point))]
   // The table also has the mounts that a later one hides.
   const found = await Promise.all(inner.map((point) => lstat(point).catch(() => null)))
   return inner.filter((_, at) => found[at]).map((point) => point.slice(folder.length + 1))

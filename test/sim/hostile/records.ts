@@ -242,6 +242,7 @@ export class HostileRecords {
         surveys: [id],
         isShared: true,
         isOpaque: true,
+        realPath: chosenPath,
         pathKind: 'file',
         optionsKey: 1,
         isOtherFolder: true,

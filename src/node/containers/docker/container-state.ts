@@ -128,7 +128,10 @@ export function stateOf(info: ContainerInspectInfo, lastLine: string | null): Co
 }
 
 /** The paths at which the engine has mounted an anonymous volume, because the image has a `VOLUME` that the spec lacks. */
-export function imageVolumesOf({ Mounts, HostConfig }: ContainerInspectInfo): string[] {
+export function imageVolumesOf({
+  Mounts,
+  HostConfig,
+}: Pick<ContainerInspectInfo, 'Mounts' | 'HostConfig'>): string[] {
   const declared = (HostConfig.Mounts ?? []).map(({ Target }) => cleanPath(Target))
   return (Mounts ?? [])
     .filter(({ Name = '', RW }) => RW && anonymousName.test(Name))

@@ -1,9 +1,11 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type Docker from 'dockerode'
+import QuickLRU from 'quick-lru'
 import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
+import { shareReads } from '#platform/runtime/shared-reads.ts'
 import {
   boundFolderOf,
   type AnonymousVolumeSource,
@@ -18,6 +20,13 @@ import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from '.
 import type { DockerClient } from './docker-client.ts'
 import { mayBeNameForPath } from '#model/anonymous-volumes.ts'
 import { AnonymousVolumes, isTakenOver, withTakenOverNames } from './anonymous-volumes.ts'
+
+/** The mounts of a container, which stay the same while its process runs. */
+interface RunningMounts extends Pick<Docker.ContainerInspectInfo, 'Mounts' | 'HostConfig'> {
+  readonly pid: number
+}
+
+const maxCachedContainers = 500
 
 function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] {
   // The tasks of meshd have Swarm's labels too.
@@ -34,6 +43,9 @@ export class DockerVolumes implements EngineVolumes {
   readonly #docker: Docker
   readonly #calls: DockerCalls
   readonly #listeners = new Set<(name: string | null) => void>()
+  /** By container id. A deploy asks for those of each volume of its stack. */
+  readonly #mounts = new QuickLRU<string, RunningMounts>({ maxSize: maxCachedContainers })
+  readonly #listRunning = shareReads(() => this.#calls.listContainers())
 
   constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls) {
     this.#owner = owner
@@ -119,19 +131,20 @@ export class DockerVolumes implements EngineVolumes {
   }
 
   async findHiddenFiles(name: string, folder: string): Promise<NodeError | null> {
-    for (const user of await this.usersOf([name])) {
-      if (!user.isOwnTask) continue
-      const info = await this.#calls.inspectContainer(user.id)
-      const pid = info?.State.Pid ?? 0
-      const cgroups = await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')
-      if (!info || !cgroups.includes(user.id)) continue
+    const isWanted = ({ Name, Source }: { Name?: string | undefined; Source: string }): boolean =>
+      (Name ?? cleanPath(Source)) === name
+    for (const container of await this.#listRunning()) {
+      if (!container.Mounts.some(isWanted) || !isOwnedBy(container, this.#owner)) continue
+      const info = await this.#findMounts(container.Id)
+      if (info === null) continue
+      const { pid } = info
+      const task = container.Names[0]?.slice(1) ?? ''
 
       // No backup and no move has the files of an image's volume, so they count as those of the folder around it.
       const unkept = info.Mounts.filter((it) => !isTakenOver(it))
       const ofImage = imageVolumesOf({ ...info, Mounts: unkept })
       const targets = info.Mounts.map((it) => it.Destination).filter((it) => !ofImage.includes(it))
-      for (const { Name, Source, Destination: target } of info.Mounts) {
-        if ((Name ?? cleanPath(Source)) !== name) continue
+      for (const { Destination: target } of info.Mounts.filter(isWanted)) {
         const spec = info.HostConfig.Mounts?.find(
           ({ Target }) => join(Target, '.') === join(target, '.'),
         )
@@ -141,17 +154,32 @@ export class DockerVolumes implements EngineVolumes {
 
         if (ofImage.includes(hidden.inTask)) {
           return {
-            text: `task ${user.name} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
+            text: `task ${task} has files in ${hidden.inTask} that are not in ${name}, because its image declares a VOLUME there`,
             remedy: dataRemedies.keepImageVolume,
           }
         }
         return {
-          text: `task ${user.name} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
+          text: `task ${task} has files in ${hidden.inTask} that are not in ${hidden.onHost}, where meshd reads them`,
           remedy: dataRemedies.revealFiles,
         }
       }
     }
     return null
+  }
+
+  /** Returns null unless this daemon sees a process of the container. */
+  async #findMounts(id: string): Promise<RunningMounts | null> {
+    const runs = async (pid: number): Promise<boolean> =>
+      (await readFile(`/proc/${pid}/cgroup`, 'latin1').catch(() => '')).includes(id)
+    const known = this.#mounts.get(id)
+    if (known !== undefined && (await runs(known.pid))) return known
+
+    const info = await this.#calls.inspectContainer(id)
+    if (info === null || !(await runs(info.State.Pid))) return null
+    const { State, Mounts, HostConfig } = info
+    const found = { pid: State.Pid, Mounts, HostConfig: { Mounts: HostConfig.Mounts } }
+    this.#mounts.set(id, found)
+    return found
   }
 
   watch(listener: (name: string | null) => void): () => void {

@@ -163,7 +163,8 @@ test('a node without volumes lists them again as soon as events may have been mi
 
 test('a folder behind a link is reported with the path to which that leads', async (context) => {
   const { root, volumes } = await setUp(context, null)
-  const [real, linked] = [join(root, 'disk/app'), join(root, 'srv/app')]
+  const real = join(root, 'disk/app')
+  const linked = join(root, 'srv/app')
   await mkdir(real, { recursive: true })
   await symlink('disk', join(root, 'srv'))
   const realPathOf = async (path: string) => (await volumes.look(path, path)).realPath
