@@ -121,6 +121,52 @@ async function trialRestore(context: OperationContext): Promise<PreparedOperatio
   }
 }
 
+/** Returns the command that gives the database another tag of its image, and so makes a restore point. */
+async function updateCommand({ fixture, database }: DatabaseSite): Promise<string[]> {
+  const image = `${database.name}:${randomBytes(4).toString('hex')}`
+  for (const { engine } of fixture.machines) await engine?.docker('tag', database.name, image)
+  return ['service', 'update', '--no-resolve-image', '--image', image, database.name]
+}
+
+const rollbackCommand = ['service', 'rollback', '--data', '--yes', 'db']
+
+async function restorePoint({
+  site,
+  home,
+  observer,
+}: OperationContext): Promise<PreparedOperation> {
+  const content = await site.change()
+  const states = () => globSync(`${site.volumeDir(home)}/restore-point/{,*/}state.json`)
+  return {
+    command: await updateCommand(site),
+    senders: [],
+    roles: { home },
+    phases: { copying: () => states().some((it) => readFileSync(it, 'utf8').includes('changing')) },
+    async check() {
+      await site.change()
+      await ok(observer, ...rollbackCommand)
+      await site.settle()
+      await site.assertContent(content)
+    },
+  }
+}
+
+async function rollback({ site, home, observer }: OperationContext): Promise<PreparedOperation> {
+  const content = await site.change()
+  await ok(observer, ...(await updateCommand(site)))
+  await site.settle()
+  await site.change()
+  const setAside = () => globSync(`${site.volumeDir(home)}/old-*`)
+  const before = setAside()
+  return {
+    command: rollbackCommand,
+    senders: [],
+    roles: { home },
+    phases: { installing: () => setAside().some((it) => !before.includes(it)) },
+    check: () => site.assertContent(content),
+  }
+}
+
 async function push({ site, observer, received }: OperationContext): Promise<PreparedOperation> {
   const name = `app-${randomBytes(4).toString('hex')}`
   const payload = randomBytes(12_000_000).toString('base64')
@@ -172,4 +218,13 @@ async function recovery(context: OperationContext): Promise<PreparedOperation> {
 }
 
 /** By the name that a test gives the operation. */
-export const operations = { backup, 'trial restore': trialRestore, restore, push, move, recovery }
+export const operations = {
+  backup,
+  'trial restore': trialRestore,
+  restore,
+  'restore point': restorePoint,
+  rollback,
+  push,
+  move,
+  recovery,
+}

@@ -125,7 +125,7 @@ export class DatabaseSite implements AsyncDisposable {
   }
 
   /** Adds rows, and replaces half of the files, so that a later prune must move data into new packs. */
-  async change(): Promise<void> {
+  async change(): Promise<Content> {
     const rows = await this.database.addRows(this.managers[0])
     const home = await this.database.machine()
     const folder = join(this.volumeDir(home), '_data/files')
@@ -135,7 +135,7 @@ export class DatabaseSite implements AsyncDisposable {
       if (isFirst || at % 2 === parity) writeFileSync(join(folder, `${at}`), randomBytes(fileBytes))
     }
     execFileSync('sync', ['-f', folder])
-    this.#content = { rows, files: this.filesOn(home) }
+    return (this.#content = { rows, files: this.filesOn(home) })
   }
 
   /** Returns a digest of the files that `change` writes. */
