@@ -25,8 +25,7 @@ const maxRequestLength = 128 * 1024
 const word = z.string().refine((text) => !text.includes('\0'), 'must not contain a NUL byte')
 const requestSchema: z.ZodType<OneOffRequest> = z
   .object({
-    // Without a command, the container would run the service's own.
-    Cmd: z.array(word).min(1),
+    Cmd: z.array(word),
     Entrypoint: z.array(word).min(1).exactOptional(),
     Env: z.array(word).exactOptional(),
     User: word.exactOptional(),

@@ -200,7 +200,8 @@ function containerOf(
     ...container,
     ...(stack !== undefined && { Labels: { [namespaceLabel]: stack } }),
     ...(Entrypoint && { Command: Entrypoint }),
-    Args: Cmd,
+    // As in Compose, another entrypoint does not get the service's own command.
+    ...((Cmd.length > 0 || Entrypoint) && { Args: Cmd }),
     Env: [
       ...(container.Env ?? []).filter((entry) => !replaced.has(nameOf(entry))),
       ...Env.map((entry) => entry.replaceAll('{{', quotedBraces)),

@@ -281,6 +281,7 @@ export interface RemovedTask {
 
 /** What a one-off container has other than its service. The fields are those of Docker's `Config`. */
 export interface OneOffRequest {
+  /** Empty for the service's own command. */
   readonly Cmd: readonly string[]
   readonly Entrypoint?: readonly string[]
   readonly Env?: readonly string[]

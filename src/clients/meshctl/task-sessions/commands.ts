@@ -52,7 +52,7 @@ export function addTaskSessionCommands(program: Command, withSession: WithSessio
 
 function addRunCommand(program: Command, withSession: WithSession): void {
   const run = program
-    .command('run <service> <command...>')
+    .command('run <service> [command...]')
     .description('Run a command in a new container of a service, which gets no traffic')
     .passThroughOptions()
     .option('-t, --tty', 'Give the command a terminal (default: if input and output are one)')
@@ -74,14 +74,14 @@ function addRunCommand(program: Command, withSession: WithSession): void {
 The container has the service's image, variables, secrets, networks and data. It
 is removed when the command ends or meshctl leaves. The data is read-only unless
 the service is stopped, so that no second database can start on it.
-The exit code is that of the command.
+Without a command, the service's own runs. The exit code is that of the command.
 
 Example:
   meshctl run shop_web python3 manage.py shell`,
     )
 
   run.action((service: string, words: string[]) => {
-    const argv = commandOf(run, words, `meshctl run ${service} sh`)
+    const argv = commandOf(run, words)
     return withSession(async (session) =>
       (await import('./run.ts')).runOneOff(session, service, argv, run.opts()),
     )()
@@ -113,10 +113,15 @@ Examples:
     )
 }
 
-/** Returns the command among `words`. As with kubectl, flags and `--` may also stand between the target and the command. */
-function commandOf(parser: Command, words: string[], example: string): string[] {
+/**
+ * Returns the command among `words`. As with kubectl, flags and `--` may also stand between the target and the command.
+ *
+ * @param example - The hint for a missing command. Without it, the command is optional.
+ */
+function commandOf(parser: Command, words: string[], example?: string): string[] {
   const { operands, unknown } = parser.parseOptions(words)
   if (operands.length > 0) return [...operands, ...unknown]
   if (unknown.length > 0) throw usageError(`unknown option '${unknown[0]}'`)
+  if (example === undefined) return []
   throw usageError('the command is missing', example)
 }

@@ -1,6 +1,7 @@
 // Prepares the container of `run`, which `cp` also uses to reach the data of a service that does not run.
 import type { OneOffRequest, RunningTaskName } from '#model/responses/extensions.ts'
 import type { ApiTask } from '#model/responses/objects.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import { nodeName, type Session } from '../session/session.ts'
 
@@ -29,7 +30,15 @@ export async function prepareOneOff(
   body: OneOffRequest,
 ): Promise<PreparedOneOff> {
   const { client } = cli
-  const created = await client.call('POST /services/{}/one-offs', service, { body })
+  const created = await client
+    .call('POST /services/{}/one-offs', service, { body })
+    .catch((error: unknown) => {
+      if (refusalOf(error)?.code !== 'api/not-found') throw error
+      throw new CommandError(exitCodes.notFound, {
+        what: `service ${service} not found`,
+        hint: 'see `meshctl service ls`; a service with a profile needs `meshctl stack deploy --profile NAME` first, and `scale: 0` in its file keeps that from starting it',
+      })
+    })
   const remove = async (): Promise<void> => {
     await client.call('DELETE /services/{}', created.ID).catch(() => {})
   }

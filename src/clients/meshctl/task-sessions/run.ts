@@ -46,6 +46,7 @@ export async function runOneOff(
     )
   }
 
-  const settings = { Cmd: argv, Env: [], User: '', WorkingDir: '' }
+  // The container has its command already. A session only needs a name for it.
+  const settings = { Cmd: argv.length > 0 ? argv : [service], Env: [], User: '', WorkingDir: '' }
   await connectCommand(cli, { task: oneOff.task, purpose: 'attach', settings, input, tty })
 }

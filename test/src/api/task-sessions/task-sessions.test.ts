@@ -123,7 +123,7 @@ const call = (line: string) => meshctl(manager.socketPath, line.split(' '))
 
 test('run and cp refuse a wrong line, and say that the process runtime lacks them', async () => {
   for (const line of [
-    'run web',
+    'run web --unknown',
     'run -t web sh',
     'cp a b',
     'cp web:/a web:/b',

@@ -141,3 +141,17 @@ test('the leader removes a one-off whose task has ended or finds no node, or who
   cluster.removeService('db')
   assert.deepEqual([exists(running), cluster.task(running.id)], [false, undefined])
 })
+
+test("a one-off without a command runs the service's own, unless it has another entrypoint", () => {
+  const cluster = withDatabase()
+  const { TaskTemplate } = cluster.service('db').body.Spec
+  const ContainerSpec = { ...TaskTemplate.ContainerSpec, Args: ['migrate'] }
+  cluster.patchSpec('db', { TaskTemplate: { ...TaskTemplate, ContainerSpec } })
+  const argsOf = (request: object) =>
+    cluster.service(cluster.addOneOff('db', request)).template.args
+  assert.deepEqual([{ Cmd: [] }, { Cmd: ['sh'] }, { Cmd: [], Entrypoint: ['sh'] }].map(argsOf), [
+    ['migrate'],
+    ['sh'],
+    [],
+  ])
+})
