@@ -53,8 +53,10 @@ export class LocalLog {
     const isRemoved = view().catalog.get('task', this.#task) === undefined
     const kept = isRemoved ? await savedLogs.readCopy(this.#task, this.#query) : []
     for await (const line of kept.length > 0 ? kept : taskLogs(this.#task, this.#query, signal)) {
+      // A damaged log repeats its last good line and its error in every attempt.
+      if (!this.#cursor.advance(line.at)) continue
       this.#hasReportedError = false
-      if (this.#cursor.advance(line.at)) yield { ...line, task: this.#task }
+      yield { ...line, task: this.#task }
     }
   }
 

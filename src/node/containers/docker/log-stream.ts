@@ -7,12 +7,16 @@ const maxFrameBytes = 1024 * 1024
 const timestampAfterCr = /(?<=^|\r)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z/g
 const space = 0x20
 const newline = 0x0a
+/** The stream type of a frame with the engine's own error. */
+const errorStream = 3
+/** The start of that error, by which it is known in a terminal's log. */
+const errorPrefix = 'Error grabbing logs: '
 
 /**
  * Parses the response of `GET /containers/{id}/logs` with `timestamps` and `details`. It consists
  * of multiplexed frames, or of bare lines if the container has a terminal.
  *
- * @throws MeshError `engine/refused` if a message exceeds 1 MiB.
+ * @throws MeshError `engine/refused` if a message exceeds 1 MiB, or if the engine cannot read the log.
  */
 export async function* parseDockerLog(
   stream: AsyncIterable<Buffer>,
@@ -49,6 +53,7 @@ function nextFrame(bytes: Buffer): RawMessage | null {
   const length = headerBytes + bytes.readUInt32BE(4)
   if (length > maxFrameBytes) throw engineFault('engine/refused', 'log message is too long')
   if (bytes.length < length) return null
+  if (bytes[0] === errorStream) throw logError(bytes.subarray(headerBytes, length))
   const stream = bytes[0] === 1 ? 'stdout' : 'stderr'
   return { length, stream, message: bytes.subarray(headerBytes, length) }
 }
@@ -92,8 +97,12 @@ function unterminatedEnd(line: Buffer, prefix: Buffer, textLength: number): numb
   return end >= 0 && (textLength < 0 || end < textLength) ? end : textLength
 }
 
+const logError = (message: Buffer): Error =>
+  engineFault('engine/refused', message.toString('utf8', 0, 500).replace(errorPrefix, '').trim())
+
 /** Parses `time attributes text`; null if the prefix is incomplete. */
 function parseMessage({ message, stream }: Omit<RawMessage, 'length'>): LogLine | null {
+  if (message.toString('latin1', 0, errorPrefix.length) === errorPrefix) throw logError(message)
   const first = message.indexOf(space)
   const second = message.indexOf(space, first + 1)
   if (first < 0 || second < 0) return null

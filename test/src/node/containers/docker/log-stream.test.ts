@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { parseDockerLog } from '#node/containers/docker/log-stream.ts'
 
 const first = '2026-01-01T00:00:00.000000001Z'
@@ -113,4 +114,17 @@ test("timestamps in the program's output are kept", async () => {
     [second, full],
     [second, `x ${printed}c\r\n`],
   ])
+})
+
+test("the engine's error ends a log as an error, and is no line of it", async () => {
+  const line = `${first}  a\n`
+  const error = 'Error grabbing logs: unexpected EOF\n'
+  for (const [chunks, isTerminal] of [
+    [[frame(1, line), frame(3, error)], false],
+    [[Buffer.from(line + error)], true],
+  ] as const) {
+    const lines = parseDockerLog(Readable.from(chunks), isTerminal)
+    assert.equal((await lines.next()).value?.at, first)
+    await assert.rejects(lines.next(), (it) => describeFault(it) === 'unexpected EOF')
+  }
 })
