@@ -36,7 +36,7 @@ export function labelReference(): string {
   const blocks = [
     '# Labels',
     'You configure the features that Swarm lacks with labels of a service. Set them with `--label` on the command\n' +
-      'line, or under `deploy.labels` in a stack file. meshd rejects a `mesh.` label that is unknown or malformed.',
+      'line, or under `labels` or `deploy.labels` in a stack file. meshd rejects a `mesh.` label that is unknown or malformed.',
     'Durations have the units `ms`, `s`, `m`, `h` and `d` (24 hours). To return to a default, remove the label,\n' +
       'because an empty value is rejected.',
   ]

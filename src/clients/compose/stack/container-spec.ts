@@ -9,6 +9,7 @@ import type { ComposeGrant, ComposeMount } from '../schema/short-forms.ts'
 import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { parseByteSize } from '#model/formats/units.ts'
+import { containerLabelsOf } from './mesh-labels.ts'
 import { environmentTemplates } from './swarm-limits.ts'
 
 /** Adds the stack's label. */
@@ -61,7 +62,7 @@ export function toContainerSpec(
 
   return compact<ContainerSpec>({
     Image: service.image,
-    Labels: withNamespace(project, service.labels),
+    Labels: withNamespace(project, containerLabelsOf(service, project)),
     Command: service.entrypoint,
     Args: service.command,
     Hostname: service.hostname,

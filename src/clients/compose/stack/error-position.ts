@@ -6,6 +6,7 @@ import type { SourcePosition } from '../syntax/diagnostics.ts'
 /** A pattern for the API's message, and the keys that set that field, as dotted paths. */
 const keysByMessage: readonly (readonly [RegExp, ...string[]])[] = [
   [/ContainerSpec\.Image\b/, 'image'],
+  [/ContainerSpec\.Env\b/, 'environment'],
   [/ContainerSpec\.Hostname\b/, 'hostname'],
   [/ContainerSpec\.Mounts\b/, 'volumes', 'tmpfs'],
   [/ContainerSpec\.Healthcheck\b/, 'healthcheck'],
@@ -30,6 +31,7 @@ export function positionOfError(service: ComposeService, message: string): Sourc
   const labels = service.deploy?.labels ?? {}
   const [, label = ''] = /^label ([^\s:=]+)/.exec(message) ?? []
   if (Object.hasOwn(labels, label)) return positionOf(labels, label)
+  if (Object.hasOwn(service.labels ?? {}, label)) return positionOf(service, 'labels')
   const [, ...paths] = keysByMessage.find(([pattern]) => pattern.test(message)) ?? []
   return paths.flatMap((path) => find(service, path.split('.')) ?? [])[0] ?? positionOf(service)
 }

@@ -19,6 +19,7 @@ import { entryOf, positionOf } from '../schema/shape.ts'
 import { portsInRange } from '../schema/short-forms.ts'
 import { reject, type Diagnostics } from '../syntax/diagnostics.ts'
 import { compact, plainMap, sortedBy, toContainerSpec, withNamespace } from './container-spec.ts'
+import { meshLabelsOf } from './mesh-labels.ts'
 import { routeLabelsOf } from './route-labels.ts'
 import { clusterName, serviceName } from './swarm-limits.ts'
 import { withUpdateConfigs } from './update-config.ts'
@@ -64,6 +65,7 @@ export function toServiceSpec(
       ...labels,
       ...ports.labels,
       ...routeLabelsOf(service, project.isSwarmCompatible, diagnostics),
+      ...meshLabelsOf(service, project, diagnostics),
       ...deploy.labels,
       [imageLabel]: image,
     }),
@@ -84,7 +86,6 @@ export function toServiceSpec(
     EndpointSpec: compact({ Mode: deploy.endpoint_mode || undefined, Ports: ports.configs }),
   })
 
-  warnOfMisplacedLabel(service, diagnostics)
   return withUpdateConfigs(spec, service, project)
 }
 
@@ -321,14 +322,4 @@ function toContainerOptions(
     hasHostPids: service.pid === 'host',
   })
   return { privileges, labels }
-}
-
-function warnOfMisplacedLabel(service: ComposeService, diagnostics: Diagnostics): void {
-  const misplaced = Object.keys(service.labels ?? {}).find((label) => label.startsWith('mesh.'))
-  if (misplaced !== undefined) {
-    diagnostics.warn(
-      positionOf(service, 'labels'),
-      `${misplaced} has an effect only under deploy.labels`,
-    )
-  }
 }

@@ -99,6 +99,23 @@ test('with --compat swarm, the labels stay on the containers', async () => {
   assert.doesNotMatch(await routesOf(api), /r=/)
 })
 
+test('a mesh. label counts under labels as under deploy.labels, and two values are an error', async () => {
+  await using api = await startEdge(['80/tcp'])
+  const route = 'labels: [mesh.route=a.test:81]'
+  assert.doesNotMatch((await succeeded(deploy(api, withService(route)))).err, /deploy\.labels/)
+  assert.match(await routesOf(api), /=s_a:81$/)
+  for (const keys of [`deploy: {${route}}`, `${route}\ndeploy: {${route}}`]) {
+    const { out } = await succeeded(deploy(api, withService(`${keys}\nrestart: always`)))
+    assert.doesNotMatch(out, /Labels/)
+  }
+
+  const twice = await deploy(api, withService(`${route}\ndeploy: {labels: [mesh.route=a.test:82]}`))
+  assert.match(twice.err, /^error: -:4: .*mesh\.route has another value under deploy\.labels/m)
+  const misspelt = await deploy(api, withService('labels: [mesh.rout=a.test:81]'))
+  assert.match(misspelt.err, /^error: -:4: services\.a\.labels: label mesh\.rout\b/m)
+  assert.match(await routesOf(api), /=s_a:81$/)
+})
+
 test('pid: host is refused until the cluster allows privileged services', async () => {
   await using api = await startApi()
   const file = withService('pid: host')
