@@ -135,10 +135,13 @@ type Expand = (text: string, ...path: (string | number)[]) => string
 /**
  * Expands the fields in which Swarm allows templates: the environment, the hostname and mounts. They
  * share one budget, because a spec can have thousands of them.
+ *
+ * @param secret - The function `secret`, which only variables may call.
  */
 export function expandContainer<Spec extends TemplateFields>(
   spec: Spec,
   context: TemplateContext,
+  secret: TemplateFunction = sampleSecret,
 ): { readonly kind: 'spec'; readonly spec: Spec } | TemplateProblem {
   const problems: TemplateProblem[] = []
   const budget = templateBudget()
@@ -149,7 +152,7 @@ export function expandContainer<Spec extends TemplateFields>(
       problems.push({ kind: 'malformed', problem: 'the templates of the spec are too long', path })
     }
     if (problems.length > 0) return text
-    const expanded = expandTemplate(text, context, {}, budget)
+    const expanded = expandTemplate(text, context, path[0] === 'Env' ? { secret } : {}, budget)
     if (expanded.kind === 'text') return expanded.text
     problems.push({ kind: 'malformed', problem: expanded.problem, path })
     return text
@@ -173,8 +176,11 @@ export function expandContainer<Spec extends TemplateFields>(
 }
 
 /** Returns the first template of a spec that cannot be expanded for any task, or null. */
-export function validateTemplates(spec: TemplateFields): TemplateProblem | null {
-  const expanded = expandContainer(spec, sampleContext)
+export function validateTemplates(
+  spec: TemplateFields,
+  secret?: TemplateFunction,
+): TemplateProblem | null {
+  const expanded = expandContainer(spec, sampleContext, secret)
   return expanded.kind === 'malformed' ? expanded : null
 }
 
@@ -193,6 +199,12 @@ const sampleContext: TemplateContext = {
   Service: { ID: sampleId, Name: sampleId, Labels: {} },
   Node: { ID: sampleId, Hostname: sampleId, Platform: { Architecture: 'x86_64', OS: 'linux' } },
   Task: { ID: sampleId, Name: `${sampleId}.1.${sampleId}`, Slot: '1' },
+}
+
+/** A stand-in for the function `secret`. Only a task's node has the data, when it delivers the task's files. */
+export const sampleSecret: TemplateFunction = {
+  arity: 1,
+  call: (target) => (typeof target === 'string' ? sampleId : null),
 }
 
 const join: TemplateFunction = {

@@ -4,6 +4,7 @@ import * as z from 'zod'
 import { validateImageReference } from '#model/formats/image-reference.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { validateTemplates } from '#model/container-template.ts'
+import { checkedSecretOf } from '#model/secrets/secret-variables.ts'
 import { configReferences, secretReferences } from './references.ts'
 import { anyCase, int64, supportedOnly } from '../server/decode.ts'
 import { choiceOrFirst, ignored, isZeroValue } from '../server/go-input.ts'
@@ -242,7 +243,7 @@ const containerFields: z.ZodType<ContainerSpec> = z.strictObject({
  * template is rejected before a task fails on it.
  */
 export const containerSpecSchema = containerFields.superRefine((spec, context) => {
-  const found = validateTemplates(spec)
+  const found = validateTemplates(spec, checkedSecretOf(spec))
   if (found !== null) {
     context.addIssue({ code: 'custom', message: found.problem, path: [...found.path] })
   }

@@ -56,6 +56,7 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
+import { requireVersion } from '../server/version-guards.ts'
 import { withHeldRoutes } from '#manager/orchestrator/held-routes.ts'
 import { continueUpdate } from './continue-update.ts'
 import { keptTargetOf, withTerms } from './deploy-terms.ts'
@@ -64,6 +65,7 @@ import { asRestart, isUnproven } from './rollback-target.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 import { withMarkedTarget } from '#model/deploy-mark.ts'
 import { isWriteBack } from '#model/write-back.ts'
+import { readsSecret } from '#model/secrets/secret-variables.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
 export interface ServiceDraft {
@@ -180,6 +182,7 @@ function draft(
   checkSize(spec)
   checkPlacement(spec)
   checkJob(spec)
+  checkSecretVariables(spec, context.view)
   if (current?.Spec.Labels?.[pidLabel] === undefined) checkHostPids(spec, context.view)
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
 
@@ -362,6 +365,11 @@ function checkCanaryKeepsLabel({ Spec: { Name, Labels }, Stable }: Service): voi
     'the new version would get all traffic without having passed its steps',
     `first run \`meshctl service promote --full ${Name}\` or \`meshctl service rollback ${Name}\``,
   )
+}
+
+function checkSecretVariables({ TaskTemplate }: ServiceSpec, { catalog }: ClusterView): void {
+  const { Env = [] } = TaskTemplate.ContainerSpec
+  if (Env.some(readsSecret)) requireVersion(catalog, 'a secret in a variable', { version: '1.4' })
 }
 
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {

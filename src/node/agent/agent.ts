@@ -273,7 +273,7 @@ export class Agent {
   }
 
   /**
-   * Writes a task's secrets and configs. A worker does not save them, so after a reboot the task
+   * Gives a task its secrets and configs. A worker does not save them, so after a reboot the task
    * waits for a manager, as it does for an engine that does not respond.
    */
   async #deliverFiles(task: TaskView, request: ContainerRequest): Promise<ContainerRequest> {
@@ -281,7 +281,7 @@ export class Agent {
     const context = templateContext(task, { node, hostname, platform: this.status.platform })
     const isCatalogCurrent = this.#tasks !== null
     try {
-      return (await this.#deps.secrets?.deliver(request, context)) ?? request
+      return (await this.#deps.secrets?.deliver(request, context, task.spec.env)) ?? request
     } catch (error) {
       if (isCatalogCurrent || !isFault(error, 'engine/data-missing')) throw error
       throw engineFault('engine/unreachable', 'no manager has sent its secrets and configs yet')

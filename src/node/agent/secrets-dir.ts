@@ -26,6 +26,7 @@ import {
   type TaskFile,
   type TaskFileSource,
 } from './task-files.ts'
+import { envWithSecrets } from './task-variables.ts'
 import { innerMountsOf, writeShipped } from './shipped-folder.ts'
 
 /** Where a `SecretsDir` may be, and what it needs. */
@@ -105,16 +106,20 @@ export class SecretsDir {
    * Writes the files of a task unless they exist, and returns the request with their mounts. These
    * replace other mounts on the same paths.
    *
-   * @throws MeshError as `buildFile` does, or `engine/refused` if the files cannot be written.
+   * @param variables - The variables of the task's spec, which may read its secrets.
+   * @throws MeshError as `buildFile` and `envWithSecrets` do, or `engine/refused` if the files cannot be written.
    */
   async deliver(
     request: ContainerRequest,
     context: TaskFileSource['context'],
+    variables: readonly string[] = [],
   ): Promise<ContainerRequest> {
     const references = referencesByPath(request)
     if (references.size === 0) return request
 
-    const source = { request, context, catalog: this.#options.catalog() }
+    const catalog = this.#options.catalog()
+    const env = envWithSecrets(variables, { request, context, catalog })
+    const source = { request: { ...request, env }, context, catalog }
     const files = [...references].map(([target, reference]) => async (path: string) => {
       const shipped = shippedFilesOf(reference, source.catalog)
       if (shipped !== null) {
@@ -141,7 +146,12 @@ export class SecretsDir {
       return { ...readOnlyBind, Source: join(folder, String(at)), Target }
     })
     const ownFiles = added.map(({ Source }) => Source)
-    return { ...request, ownFiles, settings: { ...request.settings, Mounts: [...kept, ...added] } }
+    return {
+      ...request,
+      env,
+      ownFiles,
+      settings: { ...request.settings, Mounts: [...kept, ...added] },
+    }
   }
 
   /**

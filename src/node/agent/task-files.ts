@@ -47,7 +47,7 @@ export const referencesByPath = (request: TaskFileSource['request']): Map<string
  *   for an invalid owner or template.
  */
 export function buildFile(reference: FileReference, source: TaskFileSource): TaskFile {
-  const { data, isExpanded } = load(reference, source.catalog)
+  const { data, isExpanded } = loadData(reference, source.catalog)
   return {
     uid: ownerOf(reference, 'UID'),
     gid: ownerOf(reference, 'GID'),
@@ -67,12 +67,17 @@ export function shippedFilesOf(
 ): ShippedEntry[] | null {
   const { kind, id, name } = reference
   if (dataById(catalog, kind, id)?.body.Spec.Labels?.[shippedPathLabel] === undefined) return null
-  const entries = unpackFiles(load(reference, catalog).data)
+  const entries = unpackFiles(loadData(reference, catalog).data)
   if (entries !== null) return entries
   throw engineFault('engine/refused', `${kind} ${name} is no copy that a deploy has packed`)
 }
 
-function load({ kind, id, name }: DataReference, catalog: CatalogReader) {
+/**
+ * Returns the data of a version, and whether it is a template.
+ *
+ * @throws MeshError `engine/data-missing` if the version is not in the catalog.
+ */
+export function loadData({ kind, id, name }: Omit<DataReference, 'file'>, catalog: CatalogReader) {
   const spec = dataById(catalog, kind, id)?.body.Spec
   if (spec !== undefined) {
     return { data: Buffer.from(spec.Data ?? '', 'base64'), isExpanded: isTemplate(spec) }
@@ -130,7 +135,7 @@ function expandAs(
     const candidates = fileReferences(request).filter((one) => one.kind === wanted)
     const path = targetPath(wanted, target)
     const found = candidates.find(({ file }) => targetPath(wanted, file.Name) === path)
-    if (found !== undefined) return decode(load(found, catalog).data)
+    if (found !== undefined) return decode(loadData(found, catalog).data)
     // The argument is not quoted, because a template can compute it from a secret.
     const targets = candidates.map(({ file }) => file.Name).join(', ') || 'none'
     return fail(`${wanted} target not found; the ${wanted} targets of this service are: ${targets}`)

@@ -1,5 +1,6 @@
 // Names and values that Compose takes and the Swarm API refuses, rewritten so that the API takes them.
 import { quotedBraces, validateTemplate } from '#model/container-template.ts'
+import { readsSecret } from '#model/secrets/secret-variables.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { positionOf } from '../schema/shape.ts'
@@ -31,14 +32,15 @@ export function checkNames(
   }
 }
 
-const taskField = /\.(?:Service|Node|Task)\b/
+/** Matches a field of the task, or an action that begins with `secret`. */
+const taskField = /\.(?:Service|Node|Task)\b|\{\{[-\s]*secret\b/
 /** Swarm's ways to pass braces on, such as `{{"{{"}}`. */
 const bracesInString = /\{\{[-\s]*["`][^"`{}]*[{}]/
 
 /**
  * Returns the service's variables as templates. A value with braces that are meant for the program
  * in the container is quoted, so that it arrives as written, as it does with Compose. A malformed
- * template that names a field of the task is a mistake, and is an error.
+ * template that names a field of the task or a secret is a mistake, and is an error.
  */
 export function environmentTemplates(
   service: ComposeService,
@@ -47,6 +49,7 @@ export function environmentTemplates(
 ): string[] {
   return Object.entries(service.environment ?? {}).map(([name, value]) => {
     if (value === null) return name
+    if (readsSecret(value)) return `${name}=${value}`
     const isValid = validateTemplate(value) === null
     const isForSwarm = project.isSwarmCompatible || taskField.test(value)
     if (!value.includes('{{') || (isValid && (isForSwarm || bracesInString.test(value)))) {

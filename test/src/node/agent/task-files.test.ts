@@ -15,6 +15,7 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import { CatalogView } from '#mesh/catalog/catalog-view.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { buildFile, referencesByPath } from '#node/agent/task-files.ts'
+import { envWithSecrets } from '#node/agent/task-variables.ts'
 import type { ContainerRequest } from '#node/containers/container-engine.ts'
 import { isRetryable } from '#node/containers/engine-fault.ts'
 import type { FileTarget } from '#model/container-spec.ts'
@@ -82,6 +83,29 @@ test('a template names targets, not objects, and its errors quote no secret', ()
     ['config', '{{config (secret "key")}}'],
   ] as const) {
     assert.match(String(expand(kind, text)), /^cannot expand(?!.*hunter2)/s)
+  }
+})
+
+const envOf = (template: string, pw: string | Buffer) =>
+  envWithSecrets([`PW=${template}`], taskWith('config', '', pw))
+
+test('a variable gets a secret without its line end, and its errors quote no secret', () => {
+  for (const pw of ['a b', 'a b\n', 'a b\r\n']) {
+    assert.deepEqual(envOf('{{secret "key"}}', pw), ['PW=a b', 'A=é=2', 'BARE'])
+  }
+  assert.equal(envOf('db://u:{{secret "key" | urlquery}}@db', 'a@b\n')[0], 'PW=db://u:a%40b@db')
+  assert.equal(envOf('{{secret "key"}}', '{{.Task.ID}}\nb')[0], 'PW={{.Task.ID}}\nb')
+
+  for (const [template, pw, message] of [
+    ['{{secret "key"}}', 'hunter2\0', /secret pw is not UTF-8 text/],
+    ['{{secret "key"}}', Buffer.from([0xff]), /secret pw is not UTF-8 text/],
+    ['{{secret "tpl"}}', 'hunter2', /the template of the variable PW$/],
+    ['{{secret (secret "key")}}', 'hunter2', /the template of the variable PW$/],
+  ] as const) {
+    assert.throws(
+      () => envOf(template, pw),
+      (error) => message.test(describeFault(error)),
+    )
   }
 })
 
