@@ -7,6 +7,7 @@ import { formatDuration } from './formats/units.ts'
 import { deployLabel, imageLabel } from './service.ts'
 import { defaultRestartLabel, hasDefaultRestart } from './default-restart.ts'
 import { dependsOnLabel } from './dependencies.ts'
+import { shownLabelValue } from './labels/shown-labels.ts'
 import { deployNoteLabels } from './deploy-notes.ts'
 
 /** One field that differs. */
@@ -80,13 +81,16 @@ export function listSpecFields(spec: ServiceSpec): SpecField[] {
   const settings = [...fields]
     .filter(([field, value]) => value !== defaults.get(field))
     .filter(([field, value]) => !itemField.test(field) && !isFilledIn(field, value))
-    .map(([field, value]) => ({
-      field,
-      value: isPublicValue(field, value) ? formatValue(field, value) : null,
-    }))
+    .map(([field, value]) => ({ field, value: shownValue(field, value) }))
   return [...settings, ...listItems(spec)].sort((left, right) =>
     left.field < right.field ? -1 : 1,
   )
+}
+
+function shownValue(field: string, value: FieldValue): string | null {
+  const [, label] = /^(?:Container)?Labels\.(.*)/s.exec(field) ?? []
+  if (label !== undefined) return shownLabelValue(label, JSON.parse(String(value)) as string)
+  return isPublicValue(field, value) ? formatValue(field, value) : null
 }
 
 const defaultSpec: ServiceSpec = {
@@ -123,8 +127,11 @@ function listItems({ Name, TaskTemplate }: ServiceSpec): SpecField[] {
   ]
 }
 
-const isPublicValue = (field: string, value: FieldValue | undefined): boolean =>
-  typeof value !== 'string' || publicFields.test(field)
+function isPublicValue(field: string, value: FieldValue | undefined): boolean {
+  if (typeof value !== 'string' || publicFields.test(field)) return true
+  const [, label] = /^Labels\.(mesh\..*)/s.exec(field) ?? []
+  return label !== undefined && shownLabelValue(label, value) !== null
+}
 
 /** Matches the field that every secret, config and network has, and captures the path of that item. */
 const itemField = /^((?:Secrets|Configs)\..*)\.Content$|^(Networks\..*)\.Aliases$/
@@ -158,7 +165,7 @@ export function describeSpecChange({ kind, field, detail }: SpecChange): string 
  * options are often interpolated from passwords.
  */
 const publicFields =
-  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Isolation$|Runtime$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$|Labels\.mesh\.(?!backup\.(?:dump|verify)$|route\.password$))/
+  /^(?:Image$|User$|Dir$|Hostname$|StopSignal$|Isolation$|Runtime$|Capability|Placement\.|Ports\.|EndpointMode|RestartPolicy\.|(?:Update|Rollback)Config\.|Networks\..*\.Aliases$|Mounts\..*\.(?:Source|Type)$)/
 
 const durationFields = /(?:Delay|Monitor|Window|Interval|Timeout|Period)$/
 

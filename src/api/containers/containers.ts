@@ -3,11 +3,12 @@ import { isIPv4 } from 'node:net'
 import type { ContainerInspectInfo } from 'dockerode'
 import * as z from 'zod'
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { isJsonObject, parseJsonObject } from '#mesh/base/json.ts'
+import { parseJsonObject } from '#mesh/base/json.ts'
 import { callersLabel } from '#model/labels/callers-label.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
-import { hasRole } from '../auth/authorize.ts'
+import { withHiddenValues } from '#model/secrets/hidden-values.ts'
+import { checkReaderFilters, isReader } from '../auth/readers.ts'
 import { listAllEngineNetworks } from '../networks/lookup.ts'
 import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
@@ -42,15 +43,30 @@ export async function serveContainerRequest(
   const route = `${request.method} ${request.path}`
   const [, network = '', verb] =
     /^POST \/networks\/([^/%]+)\/(connect|disconnect)$/.exec(route) ?? []
+  const isLimited =
+    readerDocuments.test(route) && isReader(context.localView().catalog, request.caller)
+  if (isLimited) checkReaderFilters(request.query)
+
   if (route === 'POST /containers/create') await createContainer(context, engine, request)
   else if (route === 'POST /containers/prune') await pruneContainers(context, engine, request)
   else if (verb === 'connect') await connect(context, engine, request, network)
   else if (verb === 'disconnect') await disconnect(context, engine, request, network)
   else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route)) {
-    return read(context, engine, request)
+    return read(context, engine, request, isLimited)
   } else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
-  else return serveMountRequest(engine, request)
+  else if (isLimited) {
+    await sendContainers(engine, request.req.url ?? '/', request.res, textForReader)
+  } else return serveMountRequest(engine, request)
   return true
+}
+
+/** Matches the requests to the engine that a reader may send, except for logs, processes and statistics. */
+const readerDocuments = /^GET \/(?:system|volumes|images|containers\/(?:[^/]+\/)?json)(?:\/|$)/
+
+/** Returns the engine's response without the values that may be passwords. An error may be no JSON. */
+function textForReader(body: Buffer): string {
+  const document = parseLossless(body)
+  return document === null ? String(body) : JSON.stringify(withHiddenValues(document))
 }
 
 /**
@@ -62,7 +78,7 @@ function top(
   engine: LocalEngine,
   { caller, req, res, query }: EngineRequest,
 ): Promise<void> {
-  if (hasRole(context.localView().catalog, caller, 'deployer')) return engine.forward(req, res)
+  if (!isReader(context.localView().catalog, caller)) return engine.forward(req, res)
   if ([...query.values()].some((value) => value !== '')) {
     throw forbidden('a reader may not pass options to ps', 'they could reveal a secret')
   }
@@ -215,20 +231,20 @@ function onBridge(
 
 /**
  * Serves a listing or an inspection with the ids and names of overlays in place of those of their bridges.
- * Compose recreates a container whose `NetworkID` is not that of its network. A reader's request is
- * never passed on as it is, because the response has the output of health checks.
+ * Compose recreates a container whose `NetworkID` is not that of its network.
  *
+ * @param isLimited - Whether the caller is a reader.
  * @returns False if there is nothing to change.
  */
 async function read(
   context: ApiContext,
   engine: LocalEngine,
   request: EngineRequest,
+  isLimited: boolean,
 ): Promise<boolean> {
-  const { caller, req, res, query } = request
+  const { req, res, query } = request
   const { catalog } = context.localView()
-  const isReader = !hasRole(catalog, caller, 'deployer')
-  if (!isReader && networksOf(catalog).length === 0) return serveMountRequest(engine, request)
+  if (!isLimited && networksOf(catalog).length === 0) return serveMountRequest(engine, request)
 
   const networks = await listAllEngineNetworks(engine)
   const overlayIds = new Map(networks.map((each) => [each.Id, overlayIdOf(each)]))
@@ -241,8 +257,7 @@ async function read(
 
   // Inside a JSON string the quotes would be escaped, so this matches only fields.
   await sendContainers(engine, url, res, (body) =>
-    (isReader ? withoutHealthOutput(body) : body)
-      .toString()
+    (isLimited ? textForReader(body) : String(body))
       .replace(/(?<="NetworkID":")[0-9a-f]{64}(?=")/g, (id) => overlayIds.get(id) ?? id)
       .replace(networkNames, (name) => overlayNames.get(name) ?? name),
   )
@@ -254,21 +269,6 @@ async function read(
  * the keys of objects, as in `NetworkSettings.Networks`.
  */
 const networkNames = /(?<="NetworkMode":")[\w.-]+(?=")|(?<=[{,]")[\w.-]+(?=":\{)/g
-
-const healthSchema = z.object({
-  State: z.object({
-    Health: z.object({ Log: z.array(z.custom<{ Output: string }>(isJsonObject)) }),
-  }),
-})
-
-/** Replaces what the health checks of a container have printed, which can hold a secret. */
-function withoutHealthOutput(body: Buffer): Buffer {
-  const container = parseLossless(body)
-  const checks = healthSchema.safeParse(container).data?.State.Health.Log
-  if (checks === undefined) return body
-  for (const check of checks) check.Output = 'withheld from readers'
-  return toBody(container as object)
-}
 
 /** Replaces each value of the `network` filter. */
 function withNetworkFilter(

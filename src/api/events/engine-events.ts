@@ -1,6 +1,8 @@
 import { createInterface } from 'node:readline'
 import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
+import { hiddenValue, shownLabelValue } from '#model/labels/shown-labels.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
+import { parseLossless } from '../containers/lossless-json.ts'
 import { optionalTimeoutMs, type LocalEngine } from '../server/local-engine.ts'
 
 /** One event as a line of JSON, without its newline. */
@@ -104,3 +106,25 @@ export class EngineEvents {
 
 const timestamp = (ns: bigint): string =>
   `${ns / 1_000_000_000n}.${String(ns % 1_000_000_000n).padStart(9, '0')}`
+
+/** The fields of an event that can hold a password. */
+interface EventFields {
+  readonly Type?: string
+  readonly Actor?: { readonly Attributes?: Record<string, string> | null }
+}
+
+/** Matches the attributes of a container's or an image's event that are no labels. */
+const engineAttribute = /^(?:name|oldName|image|exitCode|signal|execID|execDuration|height|width)$/
+
+/** Returns an event without the command of an exec, and without the labels that may be passwords. */
+export function lineForReader(line: string): string {
+  const event = (parseLossless(Buffer.from(line)) ?? {}) as EventFields
+  const hasLabels = event.Type === 'container' || event.Type === 'image'
+  const attributes = (hasLabels && event.Actor?.Attributes) || {}
+  for (const [name, value] of Object.entries(attributes)) {
+    if (!engineAttribute.test(name)) attributes[name] = shownLabelValue(name, value) ?? hiddenValue
+  }
+
+  // The engine appends the command to the action. Quotes inside a string are escaped.
+  return JSON.stringify(event).replaceAll(/(?<="(?:Action|status)":"exec_\w+):(?:[^"\\]|\\.)*/g, '')
+}

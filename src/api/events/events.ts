@@ -2,13 +2,13 @@
 // does not end the stream. A client that falls behind the event log is disconnected.
 import type { Attributes } from '#model/cluster/event-attributes.ts'
 import { eventKinds } from '#model/kinds.ts'
-import { hasRole } from '../auth/authorize.ts'
+import { checkReaderFilters, isReader } from '../auth/readers.ts'
 import { parseTime } from '../logs/log-query.ts'
 import type { ApiHandler } from '../server/api-context.ts'
 import { forbidden } from '../server/api-error.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { closingSignal, writeChunk } from '../server/streaming.ts'
-import { EngineEvents, type EventLine } from './engine-events.ts'
+import { EngineEvents, lineForReader, type EventLine } from './engine-events.ts'
 import type { EventLog } from '../recorders/event-log.ts'
 import type { ClusterEvent } from '../recorders/journal.ts'
 
@@ -24,12 +24,13 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   const { req, res, query } = request
   const filters = parseFilters(query, filterKeys)
   const engine = canMatchEngine(filters) ? context.engine : null
-  const isReader = !hasRole(context.localView().catalog, request.caller, 'deployer')
-  if (isReader && filters.get('event')?.some((action) => /^exec_\w+:/.test(action))) {
+  const isLimited = isReader(context.localView().catalog, request.caller)
+  if (isLimited) checkReaderFilters(query)
+  if (isLimited && filters.get('event')?.some((action) => /^exec_\w+:/.test(action))) {
     throw forbidden('a reader may not filter by the command of an exec', 'it could hold a secret')
   }
   const hasClusterEvents = context.isManager && canMatchCluster(filters)
-  if (engine !== null && !isReader && !hasClusterEvents) return engine.forward(req, res)
+  if (engine !== null && !isLimited && !hasClusterEvents) return engine.forward(req, res)
 
   const range = { sinceNs: parseTime(query, 'since'), untilNs: parseTime(query, 'until') }
   const { events, clock } = context.deps
@@ -52,7 +53,7 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
     return isInRange ? [{ timeNs, text: JSON.stringify(event) }] : []
   }
   const send = ({ text }: EventLine): Promise<boolean> =>
-    writeChunk(res, `${isReader ? withoutExecCommand(text) : text}\n`)
+    writeChunk(res, `${isLimited ? lineForReader(text) : text}\n`)
 
   const follower = new EventFollower(events, signal)
   const pastCount = sinceNs === null && untilNs === null ? 0 : events.next - events.first
@@ -72,13 +73,6 @@ export const streamEvents: ApiHandler<'GET /events'> = async (context, request) 
   await Promise.all([followCluster(), followEngine()]).finally(cancelTimer)
   res.end()
 }
-
-/**
- * Removes the command that the engine appends to the action of an exec event. The pattern relies on
- * quotes inside a string being escaped.
- */
-const withoutExecCommand = (line: string): string =>
-  line.replaceAll(/(?<="(?:Action|status)":"exec_\w+):(?:[^"\\]|\\.)*/g, '')
 
 /**
  * Whether the filters can match an event of the engine. The engine does not know the filters `task`

@@ -1,14 +1,14 @@
 // Handlers for service and task logs, which merge the output of tasks on all nodes.
 import { Readable } from 'node:stream'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { getBody } from '#model/catalog-object.ts'
 import { encodeLogFrame } from '#model/formats/log-frames.ts'
 import type { LogQuery } from '#model/container-status.ts'
 import type { TaskSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import { taskRecordOf, type ClusterView } from '#model/observed.ts'
-import { OutputMask, outputMaskOf } from '#model/secrets/output-mask.ts'
+import { outputMaskOf, type OutputMask } from '#model/secrets/output-mask.ts'
 import { compareTaskStates, taskById, tasksOfService, type TaskView } from '#model/task.ts'
+import { isReader } from '../auth/readers.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import { findRequestedService } from '../server/lookup.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
@@ -66,15 +66,14 @@ export const taskLogs: ApiHandler<'GET /tasks/{}/logs'> = async (context, reques
   })
 }
 
-/** Returns the mask that `masked=1` asks for. A reader could test its guesses of a secret with a mask of secrets. */
+/** Returns the mask that `masked=1` asks for. A reader gets none, because a mask would confirm its guesses of a password. */
 function requestedMask(
   { catalog }: ClusterView,
   { query, caller }: RequestContext,
   { ContainerSpec }: TaskSpec,
 ): OutputMask | undefined {
-  if (!queryFlag(query, 'masked')) return undefined
-  const isReader = caller.kind === 'user' && getBody(catalog, 'user', caller.id)?.Role === 'reader'
-  return isReader ? new OutputMask(ContainerSpec.Env) : outputMaskOf(catalog, ContainerSpec)
+  const isMasked = queryFlag(query, 'masked') && !isReader(catalog, caller)
+  return isMasked ? outputMaskOf(catalog, ContainerSpec) : undefined
 }
 
 const hasTerminal = ({ ContainerSpec }: TaskSpec): boolean => ContainerSpec.TTY === true

@@ -13,19 +13,20 @@ export type Filters = ReadonlyMap<string, readonly string[]>
  * Parses `filters`. Clients send both `{"name":{"web":true}}` and `{"name":["web"]}`. As in Go,
  * null is an empty map or list.
  *
+ * @param allowedKeys - Absent for a request to the engine, which checks the keys itself.
  * @throws ApiError 400 for malformed JSON, or for a key that is not in `allowedKeys`.
  */
-export function parseFilters(query: URLSearchParams, allowedKeys: readonly string[]): Filters {
+export function parseFilters(query: URLSearchParams, allowedKeys?: readonly string[]): Filters {
   const text = query.get('filters') ?? ''
   if (text === '' || text === 'null') return new Map()
   const parsed = parseJsonObject(text)
   if (parsed === null) {
     throw badRequest('invalid filters', 'expected a JSON object such as {"name":["web"]}')
   }
-  const unknown = Object.keys(parsed).find((key) => !allowedKeys.includes(key))
+  const unknown = Object.keys(parsed).find((key) => allowedKeys?.includes(key) === false)
   if (unknown !== undefined) {
     const what = `invalid filter '${unknown}'`
-    throw badRequest(what, `valid filters are: ${allowedKeys.join(', ')}`).asInSwarm(
+    throw badRequest(what, `valid filters are: ${allowedKeys?.join(', ')}`).asInSwarm(
       engineError(what),
     )
   }

@@ -11,6 +11,7 @@ import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/warnings.ts'
+import { valueFilterFor } from '../auth/readers.ts'
 import { releaserScopeOf, visibleTo } from '../server/releaser-scope.ts'
 import { accessWarnings } from './access-warnings.ts'
 import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
@@ -69,8 +70,9 @@ export const listServices: ApiHandler<'GET /services'> = async (context, request
     .filter(visibleTo(view.catalog, request.caller))
     .filter((service) => matchesFilters(service, filters))
   const nowMs = context.deps.clock.nowMs()
+  const show = valueFilterFor(view.catalog, request)
   await sendList(request, services, (service) =>
-    renderService(service, hasCounts ? countServiceTasks(service, view) : null, view, nowMs),
+    show(renderService(service, hasCounts ? countServiceTasks(service, view) : null, view, nowMs)),
   )
 }
 
@@ -91,11 +93,9 @@ export const inspectService: ApiHandler<'GET /services/{}'> = async (context, re
     ? withDefaults(service.body.Spec)
     : service.body.Spec
   const withSpec = { ...service, body: { ...service.body, Spec: spec } }
-  sendJson(
-    request,
-    200,
-    renderService(withSpec, countServiceTasks(service, view), view, context.deps.clock.nowMs()),
-  )
+  const counts = countServiceTasks(service, view)
+  const rendered = renderService(withSpec, counts, view, context.deps.clock.nowMs())
+  sendJson(request, 200, valueFilterFor(view.catalog, request)(rendered))
 }
 
 /** `POST /services/create`. It responds once the service is stored, before any task runs. */

@@ -10,6 +10,7 @@ import { serviceById } from '#model/service.ts'
 import { runningAtMs, taskById, tasksByNode, tasksByService } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
+import { valueFilterFor } from '../auth/readers.ts'
 import { visibleTo } from '../server/releaser-scope.ts'
 import { findNode } from '../cluster/nodes.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
@@ -54,8 +55,9 @@ export const listTasks: ApiHandler<'GET /tasks'> = async (context, request) => {
     (task) => isVisible(task) && matchesFilters(task, resolved, view),
   )
   const nowMs = context.deps.clock.nowMs()
+  const show = valueFilterFor(view.catalog, request)
   await sendList(request, tasks, (task) => ({
-    ...renderTask(task, view),
+    ...show(renderTask(task, view)),
     ...(filters.has('_up-to-date') && { UptimeMs: uptimeMs(task, view, nowMs) }),
   }))
 }
@@ -85,7 +87,7 @@ export const inspectTask: ApiHandler<'GET /tasks/{}'> = async (context, request)
   const view = await context.linearizableView()
   const isVisible = visibleTo(view.catalog, request.caller)
   const task = findTaskWithLog(context, view, request.reference, isVisible)
-  sendJson(request, 200, renderTask(task, view))
+  sendJson(request, 200, valueFilterFor(view.catalog, request)(renderTask(task, view)))
 }
 
 /**

@@ -9,10 +9,10 @@ import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { CallerIdentity } from '#model/cluster/watch.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
 import type { EdgeSummary } from '#model/responses/extensions.ts'
+import { listSpecFields } from '#model/spec-changes.ts'
 import { readFields, refusal, sendValue } from './messages.ts'
 import { pollDocument } from './poll-document.ts'
 import { actionNames, performAction, type ActionName } from './service-actions.ts'
-import { listShownFields } from './shown-labels.ts'
 
 /** The pattern of an id or a name in a path. It cannot hold a slash, a dot or an escape. */
 const name = String.raw`\w[\w-]*`
@@ -123,7 +123,7 @@ export async function proxyApiCall(
     const [, specOf] = specPath.exec(path) ?? []
     if (specOf !== undefined) {
       const { Spec } = await client.call('GET /services/{}', specOf)
-      return sendValue(res, 200, listShownFields(Spec))
+      return sendValue(res, 200, listSpecFields(Spec))
     }
 
     // Responses that are passed on.

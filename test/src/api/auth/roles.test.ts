@@ -65,9 +65,37 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
   await post('/networks/create', { Name: 'canary', Driver: 'overlay' })
   const File = { Name: 'a', UID: '0', GID: '0', Mode: 0o444 }
   const Secrets = [{ SecretID: ID, SecretName: 'canary', File }]
-  const ContainerSpec = { Image: 'a', Env: ['A=canary-of-variable'], Secrets }
+  const Options = { o: 'password=canary-of-a-driver' }
+  const VolumeOptions = { DriverConfig: { Name: 'local', Options } }
+  const middleware = 'traefik.http.middlewares'
+  const Labels = {
+    'homepage.widget.key': 'canary-of-a-label',
+    'mesh.backup.dump': 'dump -p canary-of-a-label',
+    'traefik.enable': 'true',
+    'traefik.http.routers.own.rule': 'Host(`b.test`) && Header(`X-Key`, `canary-of-a-label`)',
+    'traefik.http.routers.own.middlewares': 'bans,token,login',
+    'traefik.http.services.own.loadbalancer.server.port': '80',
+    [`${middleware}.bans.plugin.bouncer.crowdsecLapiKey`]: 'canary-of-a-label',
+    [`${middleware}.token.headers.customRequestHeaders.X-Token`]: 'canary-of-a-label',
+    [`${middleware}.login.forwardauth.address`]:
+      'http://me:canary-of-a-label@192.0.2.7/?key=canary-of-a-label',
+    [`${middleware}.malformed.basicauth.users`]: 'canary-of-a-label',
+  }
+  const ContainerSpec = {
+    Image: 'a',
+    Env: ['A=canary-of-variable'],
+    Args: ['--requirepass', 'canary-of-a-command'],
+    Healthcheck: { Test: ['CMD-SHELL', 'ping -p canary-of-a-command'] },
+    Mounts: [{ Type: 'volume', Source: 'canary', Target: '/data', VolumeOptions }],
+    Labels,
+    Secrets,
+  }
   const auth = btoa(JSON.stringify({ username: 'a', password: 'canary-of-registry' }))
-  const service = { Name: 'canary', TaskTemplate: { ContainerSpec } }
+  const service = {
+    Name: 'canary',
+    Labels,
+    TaskTemplate: { ContainerSpec, LogDriver: { Name: 'splunk', Options } },
+  }
   await post('/services/create', service, { 'x-registry-auth': auth })
   const headers = { customRequestHeaders: { 'X-Token': 'canary-of-dynamic-file' } }
   const routers = {
@@ -104,7 +132,10 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
   // An ML-DSA key is only a seed, most of which is in the first line.
   const caKey = /PRIVATE KEY-----\\n(.*?)\\n/.exec(cluster)?.[1]
   return {
-    'Environment variables': 'canary-of-variable',
+    'The values of variables': 'canary-of-variable',
+    Commands: 'canary-of-a-command',
+    'The options of drivers': 'canary-of-a-driver',
+    'Credentials in labels': 'canary-of-a-label',
     'The data of configs': 'canary-of-config',
     "The edge's dynamic file": 'canary-of-dynamic-file',
     'Keys in the rules of that file': 'canary-of-a-rule',

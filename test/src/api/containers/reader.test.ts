@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { lineForReader } from '#api/events/engine-events.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { dockerAt, startEngine } from '../fake-engine-api.ts'
 import { userCallerOf } from '../user-caller.ts'
 
 const containerWith = (Output: string) => ({
-  Config: { Labels: { Output: 'a label' } },
+  Config: { Labels: { 'com.docker.compose.project': 'shop' } },
   State: { Health: { Status: 'healthy', Log: [{ ExitCode: 0, Output }] } },
 })
 
@@ -22,7 +23,7 @@ test('a reader gets no output of a health check, with or without an overlay netw
   const paths = ['/containers/a/json', '/v1.41/containers/a/json?size=1', '/containers/a/json/']
   for (const Name of ['first', 'second']) {
     for (const [user, output] of [
-      [reader, 'withheld from readers'],
+      [reader, '[hidden]'],
       [deployer, 'canary'],
     ] as const) {
       Object.assign(caller, user)
@@ -32,4 +33,66 @@ test('a reader gets no output of a health check, with or without an overlay netw
     }
     await server.call('POST', '/networks/create', { Name, Driver: 'overlay' })
   }
+})
+
+const documents = (value: string) => {
+  const Labels = { 'prometheus-job': 'web', 'mesh.slot': '1', 'mesh.route.password': value }
+  const Config = { Env: [`PW=${value}`, 'BARE'], Cmd: [value], Entrypoint: null, Labels }
+  const volume = { Name: 'a', Options: { o: value } }
+  const HostConfig = { LogConfig: { Type: 'splunk', Config: { token: value } }, Memory: 2 ** 60 }
+  return Object.entries({
+    '/containers/json': [{ Command: value, Labels }],
+    '/containers/logs/json': { Path: 'sh', Args: [value], Config, HostConfig },
+    '/images/json': [{ Labels }],
+    '/images/team/app:1/json': { Config, ContainerConfig: Config },
+    '/images/a/history': ['ARG TOKEN=', '/bin/sh -c #(nop)  ENV A=', 'RUN ', ''].map((start) => ({
+      CreatedBy: start + value,
+    })),
+    '/volumes': { Volumes: [volume] },
+    '/volumes/a': volume,
+    '/system/df': { Containers: [{ Command: value }], BuildCache: [{ Description: value }] },
+  })
+}
+
+test("a reader gets the names of the engine's variables, build arguments, labels and options, without values", async () => {
+  await using engine = await startEngine()
+  const caller = { kind: 'local' } as const
+  await using server = await startApi({ engine: dockerAt(engine.socketPath) }, { caller })
+  engine.responses.set('GET /networks', [])
+  for (const [path, body] of documents('|1 canary B=c')) engine.responses.set(`GET ${path}`, body)
+  const reader = await userCallerOf(server, 'reader')
+  const deployer = await userCallerOf(server, 'deployer')
+
+  for (const [user, value] of [
+    [deployer, '|1 canary B=c'],
+    [reader, '[hidden]'],
+  ] as const) {
+    Object.assign(caller, user)
+    for (const [path, body] of documents(value)) {
+      assert.deepEqual((await server.call('GET', path)).json, body, path)
+    }
+  }
+
+  for (const path of ['/containers/json', '/images/json', '/services', '/tasks', '/events']) {
+    const filtered = (label: string) =>
+      server.call(
+        'GET',
+        `${path}?until=1&filters=${encodeURIComponent(JSON.stringify({ label: [label] }))}`,
+      )
+    assert.equal((await filtered('key=guess')).status, 403, path)
+    assert.equal((await filtered('key')).status, 200, path)
+    assert.equal((await filtered('com.docker.stack.namespace=shop')).status, 200, path)
+  }
+})
+
+const line = (Action: string, key: string) => {
+  const Attributes = { name: 'db', exitCode: '1', 'mesh.service': 'db', key }
+  return `${JSON.stringify({ Type: 'container', Action, Actor: { Attributes } }).slice(0, -1)},"timeNano":1799457799123456789}`
+}
+
+test("a reader gets a container's events without commands and the values of labels", () => {
+  assert.equal(
+    lineForReader(line('exec_start: sh -c "canary"', 'canary')),
+    line('exec_start', '[hidden]'),
+  )
 })

@@ -1,10 +1,11 @@
-// What the browser gets of labels and rules. Labels are on an allow-list, so that an unknown option, such
+// What readers and the dashboard get of labels. Labels are on an allow-list, so that an unknown option, such
 // as a plugin's key or a misspelt `users`, stays hidden.
-import type { ServiceSpec } from '#model/docker.ts'
-import { hideRuleValues } from '#model/edge/rule-values.ts'
-import { listSpecFields, type SpecField } from '#model/spec-changes.ts'
+import { hideRuleValues } from '../edge/rule-values.ts'
+import { labelRowOf } from './mesh-labels.ts'
 
-const hidden = '[hidden]'
+/** Stands for a value that may hold a password. */
+export const hiddenValue = '[hidden]'
+
 const anyOf = (words: string): string =>
   `(?:${words.trim().split(/\s+/).join('|').replaceAll('.', '\\.')})`
 
@@ -25,10 +26,18 @@ const middlewareOptions = anyOf(`
   headers.(?:framedeny|contenttypenosniff|browserxssfilter|addvaryheader)
 `)
 
-/** Matches the labels whose values are shown. An option includes the options below it. */
+/** The labels that Docker, image builders and meshd write themselves. */
+const systemLabels = anyOf(`
+  com.docker org.opencontainers.image meshd.stack mesh.(?:cluster|node|task|service|slot)
+`)
+
+/** Matches the labels whose values are shown, besides meshd's settings. An option includes the options below it. */
 const shownLabel = new RegExp(
   `^(?:${[
-    anyOf('com.docker.compose traefik.(?:enable|docker|swarm|tags|constraint-label)'),
+    systemLabels,
+    // A monitor finds its targets by these.
+    String.raw`prometheus[\w-]*`,
+    anyOf('traefik.(?:enable|docker|swarm|tags|constraint-label)'),
     String.raw`traefik\.\w+\.routers\.[^.]+\.${routerOptions}`,
     String.raw`traefik\.\w+\.services\.[^.]+\.loadbalancer\.${backendOptions}`,
     String.raw`traefik\.\w+\.middlewares\.[^.]+\.${middlewareOptions}`,
@@ -36,18 +45,18 @@ const shownLabel = new RegExp(
   'i',
 )
 
-/** Lists the fields of a spec, with the values of routing labels and of Compose's own labels. */
-export function listShownFields(spec: ServiceSpec): SpecField[] {
-  return listSpecFields(spec).map(({ field, value }) => {
-    const [, group, label = ''] = /^(Labels|ContainerLabels)\.(.*)/s.exec(field) ?? []
-    if (group === undefined || (value === null && !shownLabel.test(label))) return { field, value }
-    const { Labels = {} } = group === 'Labels' ? spec : spec.TaskTemplate.ContainerSpec
-    return { field, value: hideUrlCredentials(hideRuleValues(Labels[label] ?? ''), label) }
-  })
+/** Matches meshd's labels that are shell commands. */
+const commandLabel = /^mesh\.backup\.(?:dump|verify)$/
+
+/** Returns a label's value without its credentials, or null if any part of it may be one. */
+export function shownLabelValue(label: string, value: string): string | null {
+  const row = labelRowOf(label)
+  if (row !== undefined) return row.isSecret || commandLabel.test(label) ? null : value
+  return shownLabel.test(label) ? hideUrlCredentials(hideRuleValues(value), label) : null
 }
 
 /** Hides the user, the password and the query of a URL. In a pattern, `?` starts no query. */
 function hideUrlCredentials(value: string, label: string): string {
   if (/(?:regex|rule)$/i.test(label)) return value
-  return value.replace(/:\/\/.*@/s, `://${hidden}@`).replace(/\?\S+/g, `?${hidden}`)
+  return value.replace(/:\/\/.*@/s, `://${hiddenValue}@`).replace(/\?\S+/g, `?${hiddenValue}`)
 }
