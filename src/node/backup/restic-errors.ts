@@ -104,6 +104,12 @@ export const unreadableSnapshots = (errors: string): [id: string, reason: string
     describeErrors({ code: 0, errors: line.replace(/^Ignoring "\w+": /, '') }),
   ])
 
+/** Returns the first 8 digits of the snapshot at which `restic snapshots` has ended, as it does from 0.20 on. */
+export const failedSnapshotOf = (error: unknown): string | undefined =>
+  isFault(error, 'backup/failed')
+    ? /failed to load snapshot ([\da-f]{8})/.exec(describeFault(error))?.[1]
+    : undefined
+
 /**
  * Parses an error that restic prints with `--json`, in place of a line of text, to its message. In
  * 0.14, `error` has no message.

@@ -27,7 +27,12 @@ import {
   interruption,
   isListIncomplete,
 } from './restic-errors.ts'
-import { hasLostSftp, soundsInterrupted, unreadableSnapshots } from './restic-errors.ts'
+import {
+  failedSnapshotOf,
+  hasLostSftp,
+  soundsInterrupted,
+  unreadableSnapshots,
+} from './restic-errors.ts'
 import { maxDaemonPauseMs, type RepositoryLocks, type ResticLock } from './restic-locks.ts'
 
 /** One backup in a repository. */
@@ -87,10 +92,16 @@ export interface ResticOptions {
 }
 
 interface SnapshotQuery {
-  /** Reads only the snapshot with this id. */
-  readonly id?: string
+  /** Reads only the snapshots with these ids. */
+  readonly id?: string | readonly string[]
   /** Gets the first 8 digits of each snapshot that exists and cannot be read, and restic's reason. */
   readonly onUnreadable?: (id: string, reason: string) => void
+}
+
+/** What `restic snapshots` has printed, and what it has left out. */
+interface SnapshotListing {
+  readonly entries: readonly unknown[]
+  readonly skipped: ReturnType<typeof unreadableSnapshots>
 }
 
 interface ResticCall {
@@ -142,6 +153,9 @@ const lockingCommands = new Set(['backup', 'check', 'forget', 'prune', 'rebuild-
  * rest.
  */
 const maxReadLocks = 8
+
+/** Most unreadable snapshots that a listing passes over from restic 0.20 on, where each costs a run. */
+const maxUnreadableSnapshots = 16
 
 const lockEntry = z.object({ time: z.string(), exclusive: z.boolean(), hostname: z.string() })
 
@@ -282,22 +296,20 @@ export class Restic {
   }
 
   /** Lists the snapshots, oldest first, without invalid and unreadable ones, which a worker can add. */
-  async snapshots({ id: only, onUnreadable }: SnapshotQuery = {}): Promise<ResticSnapshot[]> {
-    const args = ['snapshots', ...(only === undefined ? [] : [only])]
-    let skipped: ReturnType<typeof unreadableSnapshots> = []
-    const read = () =>
-      this.#query(args, z.array(z.unknown()).nullable(), {
-        hasFailed(output, errors) {
-          skipped = unreadableSnapshots(errors)
-          return isListIncomplete(output, errors)
-        },
-      })
-    let list = await read()
+  async snapshots({ id: only = [], onUnreadable }: SnapshotQuery = {}): Promise<ResticSnapshot[]> {
+    const ids = [only].flat()
+    let listing = await this.#listSnapshots(ids).catch((error: unknown) => {
+      const isStrict = isAtLeast(this.#program?.version ?? '0.0.0', '0.20.0')
+      const mayBeGone = isStrict && ids.length > 0 && isFault(error, 'backup/failed')
+      if (mayBeGone || failedSnapshotOf(error) !== undefined) return null
+      throw error
+    })
     // restic also skips a snapshot if the server goes down meanwhile. A second run then fails, or reads it.
-    if (skipped.length > 0) list = await read()
-    for (const [id, reason] of skipped) onUnreadable?.(id, reason)
+    if (listing === null) listing = await this.#listReadable(ids)
+    else if (listing.skipped.length > 0) listing = await this.#listSnapshots(ids)
+    for (const [id, reason] of listing.skipped) onUnreadable?.(id, reason)
 
-    return (list ?? [])
+    return listing.entries
       .flatMap((entry) => snapshotEntry.safeParse(entry).data ?? [])
       .map(({ id, time, tags, paths }) => ({
         id,
@@ -343,9 +355,10 @@ export class Restic {
     return isAtLeast((this.#program ??= await requireProgram('restic')).version, '0.17.0')
   }
 
-  /** Returns one file of a snapshot, and fails if it is larger than `maxBytes`. */
+  /** Returns one file of a snapshot, and fails if it is larger than `maxBytes`. It repairs an unreadable index. */
   readFile(id: string, file: string, maxBytes: number): Promise<Buffer> {
-    return this.#run(['dump', '--no-lock', id, file], { movesData: true, maxOutputBytes: maxBytes })
+    const call = { movesData: true, maxOutputBytes: maxBytes }
+    return this.#withIndex(() => this.#run(['dump', '--no-lock', id, file], call))
   }
 
   /** Writes one file of a snapshot to `output`, which it does not end. */
@@ -397,6 +410,40 @@ export class Restic {
     await this.#run(['prune'], cached).catch(() =>
       this.#run(['prune', inPlace], cached).catch(() => {}),
     )
+  }
+
+  /** Runs `restic snapshots` for these ids, or for all. */
+  async #listSnapshots(ids: readonly string[]): Promise<SnapshotListing> {
+    let skipped: SnapshotListing['skipped'] = []
+    const entries = await this.#query(['snapshots', ...ids], z.array(z.unknown()).nullable(), {
+      hasFailed(output, errors) {
+        skipped = unreadableSnapshots(errors)
+        return isListIncomplete(output, errors)
+      },
+    })
+    return { entries: entries ?? [], skipped }
+  }
+
+  /** Like `#listSnapshots`, but it names only ids that exist, because restic 0.20 ends at one that is damaged or gone. */
+  async #listReadable(wanted: readonly string[]): Promise<SnapshotListing> {
+    const names = String(await this.#run(['list', 'snapshots', '--no-lock']))
+    const isWanted = (id: string): boolean =>
+      wanted.length === 0 || wanted.some((it) => id.startsWith(it))
+    let ids = (names.match(/^[\da-f]{64}$/gm) ?? []).filter(isWanted)
+    const skipped: SnapshotListing['skipped'] = []
+
+    while (ids.length > 0) {
+      try {
+        const listing = await this.#listSnapshots(ids)
+        return { ...listing, skipped: [...skipped, ...listing.skipped] }
+      } catch (error) {
+        const failed = failedSnapshotOf(error)
+        if (failed === undefined || skipped.length === maxUnreadableSnapshots) throw error
+        skipped.push([failed, describeFault(error)])
+        ids = ids.filter((id) => !id.startsWith(failed))
+      }
+    }
+    return { entries: [], skipped }
   }
 
   async #init(): Promise<void> {

@@ -269,6 +269,22 @@ test('a snapshot that is skipped during an outage of the server is not reported 
   assert.equal(onUnreadable.mock.callCount(), 0)
 })
 
+test('restic 0.20 lists the snapshots beside a damaged one, and none for an id that is gone', async (t) => {
+  const [damaged, sound] = ['a'.repeat(64), 'c'.repeat(64)]
+  const list = JSON.stringify([{ id: sound, time: '2020-01-01T00:00:00Z', paths: [] }])
+  const script = `case "$*" in
+    *'list snapshots'*) echo ${damaged}; echo ${sound} ;;
+    *'snapshots ${sound} --json'*) echo '${list}' ;;
+    *'snapshots bbbbbbbb'*) echo 'no matching ID found' >&2; exit 1 ;;
+    *) echo 'failed to load snapshot aaaaaaaa: ciphertext verification failed' >&2; exit 1 ;;
+  esac`
+  fakeRestic(t, script, '0.20.0')
+  const skipped: string[] = []
+  const found = await resticOf(repository).snapshots({ onUnreadable: (id) => skipped.push(id) })
+  assert.deepEqual([found.map(({ id }) => id), skipped], [[sound], ['aaaaaaaa']])
+  assert.deepEqual(await resticOf(repository).snapshots({ id: 'bbbbbbbb' }), [])
+})
+
 test('a restore tells damaged data from other failures', async (t) => {
   const errors = 'ignoring error for /a: ciphertext verification failed\nFatal: There were 1 errors'
   fakeRestic(t, `echo "${errors}" >&2; exit 1`)
