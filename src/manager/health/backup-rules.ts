@@ -1,7 +1,7 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
-import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
+import { backupSubjectsOf, volumesToBackUp } from '#model/backup/planning/coverage.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { relevantProblems } from '../backup/planning/program-problems.ts'
@@ -33,6 +33,8 @@ const problems: Partial<Record<BackupStatus, string>> = {
   unrestorable: 'failed its trial restore',
 }
 
+const maxNamedVolumes = 5
+
 const listBackups = '`meshctl backup ls`'
 
 const warning = (names: readonly string[], what: string, hint: string): Finding[] =>
@@ -44,6 +46,7 @@ export const backupsCheck: DoctorCheck = {
   needsManager: true,
   findings: (examination) => [
     ...checkBackups(backupOverviewOf(examination.view.catalog, examination.nowMs)),
+    ...checkTargets(examination),
     ...checkLargeFolders(examination),
     ...checkNodes(examination),
   ],
@@ -81,6 +84,18 @@ function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOvervi
       `add a target elsewhere with ${addTarget}`,
     ),
   ]
+}
+
+/** Reports the data that would be backed up if there were a target. */
+function checkTargets({ view: { catalog } }: Examination): Finding[] {
+  if (backupTargetsOf(catalog).length > 0) return []
+  const names = [...new Set(volumesToBackUp(catalog).map(({ name }) => name))]
+  const shown = names.length > maxNamedVolumes ? countOf(names.length, 'volume') : listOf(names)
+  return warning(
+    names,
+    `there is no backup target, so the data in ${shown} is lost with its machine`,
+    'add one with `meshctl backup target add`, or give services whose data may be lost the label mesh.backup=none',
+  )
 }
 
 /** Reports the folders whose next backup will be refused for their size. After that, the failure is reported. */
@@ -214,7 +229,7 @@ export function backupConditions(report: BackupReport): Verdict[] {
 const countVolumes = (some: BackupReport[]): number =>
   new Set(some.flatMap(({ Volume }) => Volume?.ID ?? [])).size
 
-/** Counts what is backed up. A cluster without a target is not unhealthy, so it has no finding. */
+/** Counts what is backed up. */
 function summarize({ reports, keptVolumes, skipped }: BackupOverview): CheckSummary {
   const targets = new Set(reports.map(({ Target }) => Target)).size
   if (targets === 0) {

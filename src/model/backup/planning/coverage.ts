@@ -79,6 +79,15 @@ export function backupSubjectsOf(
   ])
 }
 
+/** Lists the kept volumes that a service uses, and that no label keeps out of the backups. */
+export function volumesToBackUp(catalog: CatalogReader): VolumeView[] {
+  const uses = usesByName(catalog)
+  return keptVolumesOf(catalog).filter((volume) => {
+    const users = usersOf(uses.get(volume.name) ?? [], volume, catalog)
+    return users.length > 0 && !settingsOf(mergeLabels(users)).isOff
+  })
+}
+
 /** Lists the users of each kept volume and included mount, also without a target. */
 export function userGroupsOf(catalog: CatalogReader): (readonly VolumeUse[])[] {
   const uses = usesByName(catalog)

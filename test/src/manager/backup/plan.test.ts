@@ -554,11 +554,22 @@ describe('doctor', () => {
     assert.match(findingsOf(cluster).join(), /labels of db and bound have no effect/)
   })
 
-  test('only notes volumes without any target', () => {
+  test('only notes unused volumes without any target', () => {
     const cluster = new BackupCluster()
     cluster.addVolume('data', 1)
     assert.deepEqual(findingsOf(cluster), [])
     assert.match(reportOf(cluster).Checks[0]?.Summary ?? '', /1 kept volume without a backup/)
+  })
+
+  test("warns of a service's data without any target, unless a label gives it up", () => {
+    const cluster = new BackupCluster()
+    cluster.addVolume('data', 1)
+    cluster.putService('db', ['data'])
+    assert.deepEqual(findingsOf(cluster), [
+      'warning: there is no backup target, so the data in data is lost with its machine',
+    ])
+    cluster.putService('db', ['data'], { 'mesh.backup': 'none' })
+    assert.deepEqual(findingsOf(cluster), [])
   })
 })
 
