@@ -116,12 +116,18 @@ export function scopeOf(
 function newVolume(context: ApiContext, view: ClusterView, name: string): VolumeView {
   const named = volumesNamed(view.catalog, name)
   const volume = named[0] ?? unstoredVolume(generateId(context.deps.random), name)
-  const hasData = listCopies(view, volume).some((it) => it.Folder === dataFolder && it.HasData)
-  if (named.some(({ home }) => home !== null) || (hasData && named.length === 0)) {
+  if (
+    named.some(({ home }) => home !== null) ||
+    (named.length === 0 && hasUnlistedData(view, volume))
+  ) {
     throw conflict(`a volume ${name} already exists`, undefined, 'choose another name with --as')
   }
   return requireIdle(view, volume)
 }
+
+/** Whether a node has data under the name of a volume that the catalog does not have. */
+export const hasUnlistedData = (view: ClusterView, volume: VolumeView): boolean =>
+  listCopies(view, volume).some((it) => it.Folder === dataFolder && it.HasData)
 
 /**
  * Returns the volume, or throws 409 if a transfer of it is under way. A transfer that waits for a

@@ -19,6 +19,7 @@ import { isBeingRestored, volumesOfStack } from '#model/volumes/stack-restore.ts
 import { groupOf } from '#model/volumes/transfer-groups.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import {
+  createVolume,
   isOnSharedStorage,
   updateVolume,
   volumesNamed,
@@ -97,7 +98,8 @@ function warnOfOtherBackups(
 const hasBackups = (view: ClusterView, owner: { id: string | null; name: string }): boolean =>
   repositoriesFor(view, owner).some((it) => it.Backups.length > 0 || it.RecoveredFolders)
 
-const isRestorable = (view: ClusterView, volume: VolumeView): boolean =>
+/** Whether a volume has a home, and backups that a restore of its stack takes. */
+export const isRestorable = (view: ClusterView, volume: VolumeView): boolean =>
   volume.home !== null &&
   !isOnSharedStorage(volume.body) &&
   hasBackups(view, volume) &&
@@ -114,7 +116,7 @@ function progressOf(volume: VolumeView): 'planned' | 'running' | 'restored' {
 }
 
 /** Lists the named volumes of a stack, and its other mounts whose data no backup holds. */
-function mountsOf({ catalog }: ClusterView, stack: string): string[] {
+export function mountsOf({ catalog }: ClusterView, stack: string): string[] {
   const services = servicesInStack(catalog, stack)
   const named = services.flatMap((it) => volumeMountsOf(catalog, it)).map(({ source }) => source)
   const skipped = skippedMountsOf(catalog)
@@ -124,7 +126,7 @@ function mountsOf({ catalog }: ClusterView, stack: string): string[] {
 }
 
 /** Splits volumes into those of each task, which return to one instant in one transfer. */
-function scopesOf({ catalog }: ClusterView, volumes: readonly VolumeView[]): RestoreScope[] {
+export function scopesOf({ catalog }: ClusterView, volumes: readonly VolumeView[]): RestoreScope[] {
   const remaining = new Set(volumes.map(({ id }) => id))
   return volumes.flatMap((first): RestoreScope[] => {
     if (!remaining.delete(first.id)) return []
@@ -183,24 +185,25 @@ function earlierChoice(owners: readonly VolumeView[], target?: string): string |
 }
 
 /** Returns the changes that start the transfer of one part, and hold its volumes beyond that transfer. */
-const startHeld = (Stack: string, { bodies }: PreparedRestore): Change[] =>
+export const startHeld = (Stack: string, { bodies }: PreparedRestore): Change[] =>
   bodies.map(([volume, body]) => {
     const Source = body.Transfer?.Source ?? { Kind: 'empty' }
     const HasChanged = volume.body.StackRestore?.HasChanged ?? false
     const StackRestore = { Stack, Source, IsDone: false, HasChanged }
-    return updateVolume(volume, { ...body, StackRestore })
+    const held = { ...body, StackRestore }
+    return volume.version === 0 ? createVolume(volume.id, held) : updateVolume(volume, held)
   })
 
-function rejectVolumeFlags(
+/** Refuses the flags that choose or place the data of a single volume. */
+export function rejectVolumeFlags(
   stack: string,
   volumes: readonly VolumeView[],
-  { From, Empty, Only, As, Node, At }: VolumeRestoreRequest,
+  { From, Empty, Only, Node, At }: VolumeRestoreRequest,
 ): void {
   const flags = {
     '--from': From,
     '--empty': Empty,
     '--only': Only,
-    '--as': As,
     '--node': Node,
     'the ID of a backup': snapshotId.safeParse(At).success,
   }
@@ -214,7 +217,7 @@ function rejectVolumeFlags(
 }
 
 /** Refuses a backup unless its target has shown it, and it has files. The tasks would stop in vain. */
-function requireFiles(stack: string, source: RestoreSource): void {
+export function requireFiles(stack: string, source: RestoreSource): void {
   if (source.kind !== 'backup') return
   const { Volume, Target, IsDump } = source.backup
   if (IsDump) {
@@ -230,7 +233,8 @@ function requireFiles(stack: string, source: RestoreSource): void {
   throw unavailable(`cannot read the backup of ${Volume} on ${Target}`, why, hint)
 }
 
-function rejectOtherHold(stack: string, { name, body }: VolumeView): void {
+/** Refuses a volume that the restore of another stack holds. */
+export function rejectOtherHold(stack: string, { name, body }: VolumeView): void {
   const other = body.StackRestore?.Stack ?? stack
   if (other === stack) return
   const hint = `finish that first with \`meshctl volume restore stack/${other}\``

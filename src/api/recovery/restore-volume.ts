@@ -18,6 +18,7 @@ import { snapshotId, timeOrId } from './choose-backup.ts'
 import { prepareRestore } from './prepare-restore.ts'
 import { scopeOf, type RestoreScope } from './restore-scope.ts'
 import { chooseSources, rejectDump } from './restore-sources.ts'
+import { restoreStackCopy } from './restore-stack-copy.ts'
 import { restoreStack } from './restore-stack.ts'
 
 const text = z.string().min(1).max(300)
@@ -73,6 +74,9 @@ export async function restoreVolume(
 
   const response = await retryOnContention(context, async (view) => {
     const stack = route === 'restore' ? stackNamedBy(view.catalog, request.reference) : undefined
+    if (stack !== undefined && wanted.As !== undefined) {
+      return await restoreStackCopy(context, view, { stack, copy: wanted.As }, wanted)
+    }
     if (stack !== undefined) return await restoreStack(context, view, stack, wanted)
 
     const scope = scopeOf(context, view, request.reference, wanted)

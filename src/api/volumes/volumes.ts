@@ -30,7 +30,8 @@ const isFailedRestore = ({
 export const listVolumes: ApiHandler<'GET /mesh/volumes'> = async (context, request) => {
   const filters = parseFilters(request.query, ['id', 'name', 'node', 'service', 'kind', 'transfer'])
   const all = describeVolumes(await context.requestedView(request))
-  const listed = filters.has('transfer') ? all : all.filter((volume) => !isFailedRestore(volume))
+  const isFollowed = filters.has('transfer') || filters.has('id')
+  const listed = isFollowed ? all : all.filter((volume) => !isFailedRestore(volume))
   const volumes = listed.filter(
     ({ ID, Name, Home, Copies, Services, Kind, Transfer, LastTransfer }) =>
       matchesFilter(filters, 'id', (id) => id === ID) &&

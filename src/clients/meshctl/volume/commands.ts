@@ -24,7 +24,8 @@ changes anything. All volumes that one task mounts are restored together.
 
 To restore a whole stack, name the stack. You can then choose the backups only
 with --at TIME and --target. The stack's tasks stay stopped until all volumes are
-restored. If the command fails, run it again.
+restored. If the command fails, run it again. With --as, the data replaces that of
+another stack, or waits for its first deploy.
 
 If a node is lost, node/NAME restores its volumes on other nodes. It takes the
 same flags as a stack. It skips a replica that has its own volume, such as a
@@ -32,6 +33,7 @@ member of a replicated database, while another replica of that service runs.
 
 Examples:
   meshctl volume restore shop
+  meshctl volume restore shop --as staging
   meshctl volume restore shop_data --at 3h
   meshctl volume restore shop_data --from n2
   meshctl volume restore node/n2`
@@ -121,7 +123,7 @@ const withRestoreFlags = (command: Command): Command =>
     )
     .option(
       '--as <name>',
-      'Restore into a new volume of this name, and leave the original volume as it is',
+      'Restore into a new volume of this name, or a stack into the volumes of the stack of this name; the original stays as it is',
     )
     .option('--target <name>', 'Only from this backup target')
     .option(

@@ -24,27 +24,33 @@ export async function restoreStack(
   flags: RestoreFlags,
 ): Promise<void> {
   const { Parts } = plan
-  for (const line of describePlan(plan)) session.io.out(`${line}\n`)
+  for (const line of describePlan(plan, flags.as !== undefined)) session.io.out(`${line}\n`)
   printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf)), ...plan.Warnings] })
   const images = chooseImages(session, Parts, flags)
   if (Parts.length > 0 && flags.yes !== true) await confirm(session, 'Continue?')
 
-  await withSavedImages(session, images, () => carryOut(session, reference, plan))
+  await withSavedImages(session, images, () => carryOut(session, reference, plan, flags))
 }
 
 async function carryOut(
   session: Session,
   reference: string,
-  plan: StackRestorePlan,
+  shown: StackRestorePlan,
+  { as: As, node: Node }: RestoreFlags,
 ): Promise<void> {
   const { client, io } = session
-  const { Stack, Parts } = plan
+  const { Stack, Parts } = shown
+  let plan = shown
   if (Parts.length > 0) {
     const body = {
+      As,
+      Node,
       Confirmed: Parts.flatMap(({ Backups }) => Backups),
       ConfirmedNodes: Object.fromEntries(Parts.map((it) => [it.VolumeIDs[0] ?? '', it.NodeID])),
     }
-    await client.call('POST /mesh/volumes/{}/restore', reference, { body })
+    const started = await client.call('POST /mesh/volumes/{}/restore', reference, { body })
+    // The new volumes of a copy have got their ids only now.
+    if (As !== undefined) plan = started as StackRestorePlan
   }
 
   const filters = { id: plan.Volumes.map(({ ID }) => ID) }
@@ -52,7 +58,7 @@ async function carryOut(
     listed.every(({ StackRestore }) => StackRestore === undefined || StackRestore.IsIncomplete),
   )
   const failed = volumes.filter((volume) => !isRestored(plan, volume))
-  if (failed.length > 0) throw failureOf(Stack, reference, volumes, failed)
+  if (failed.length > 0) throw failureOf(Stack, { reference, As }, volumes, failed)
   await waitForTasks(session, volumes)
   io.out(`Restored stack ${Stack}: ${namesOf(volumes)}.\n`)
 }
@@ -61,14 +67,26 @@ async function carryOut(
 const lineOf = (title: string, names: readonly string[]): string[] =>
   names.length === 0 ? [] : [`${title}: ${names.join(', ')}.`]
 
-function describePlan({ Parts, Volumes, LeftAlone }: StackRestorePlan): string[] {
+function describePlan(
+  { Stack, Parts, Volumes, LeftAlone }: StackRestorePlan,
+  isCopy: boolean,
+): string[] {
   const inState = (state: string): string[] =>
     Volumes.flatMap(({ Name, State }) => (State === state ? Name : []))
+  const namesIn = (ids: readonly string[]): string =>
+    Volumes.flatMap(({ ID, Name }) => (ids.includes(ID) ? Name : [])).join(', ')
   const lines = [
+    ...lineOf(`Only stack ${Stack} changes. It gets`, isCopy ? inState('planned') : []),
     ...lineOf('Already restored', inState('restored')),
     ...lineOf('Still being restored', inState('running')),
-    ...Parts.flatMap((part) => [...describeSources(part), `  ${describeEffect(part)}`]),
-    ...lineOf('Left alone, because the stack has no backup of them', LeftAlone),
+    ...Parts.flatMap((part) => [
+      ...describeSources(part),
+      `  ${describeEffect(part, namesIn(part.VolumeIDs))}`,
+    ]),
+    ...lineOf(
+      `Left alone, because ${isCopy ? 'both stacks share them, or ' : ''}the stack has no backup of them`,
+      LeftAlone,
+    ),
   ]
 
   if (Parts.length > 1) {
@@ -88,7 +106,7 @@ function isRestored(plan: StackRestorePlan, volume: VolumeReport): boolean {
 
 function failureOf(
   stack: string,
-  reference: string,
+  { reference, As }: { readonly reference: string; readonly As: string | undefined },
   volumes: readonly VolumeReport[],
   failed: readonly VolumeReport[],
 ): CommandError {
@@ -113,13 +131,18 @@ function failureOf(
     const hint = `${remedies}, and repeat the command; ${ifDamaged}`
     return new CommandError(exitCodes.error, { what, why, hint })
   }
+  const command = `meshctl volume restore ${reference}${As === undefined ? '' : ` --as ${As}`}`
   const restored = namesOf(volumes.filter((volume) => !failed.includes(volume))) || 'none'
   const keep = groups.map(
     ([it]) => `\`meshctl volume restore ${it?.Reference} --from ${it?.Home}\``,
   )
+  const orKeep =
+    As === undefined
+      ? `; to start on data of different times instead, run ${keep.join(' and ')}`
+      : ''
   return new CommandError(exitCodes.error, {
     what: `the tasks of stack ${stack} stay stopped. Restored: ${restored}. Not restored: ${namesOf(failed)}`,
     why,
-    hint: `${remedies}, and continue with \`meshctl volume restore ${reference}\`; ${ifDamaged}; to start on data of different times instead, run ${keep.join(' and ')}`,
+    hint: `${remedies}, and continue with \`${command}\`; ${ifDamaged}${orKeep}`,
   })
 }
