@@ -1,6 +1,8 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
+import { asData } from '#mesh/base/mesh-error.ts'
+import type { Succession } from '#mesh/wire/succession-message.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
 import type { AuditLog } from './recorders/audit-log.ts'
@@ -60,6 +62,10 @@ export interface InactiveNode {
   readonly join: (request: JoinSwarmRequest) => Promise<string>
   /** Deletes the state of a node that is locked, or was removed from its cluster. */
   readonly leave: () => Promise<void>
+  /** In the state `error`: the statement of the cluster that has taken over, if that is the cause. */
+  readonly succession?: () => Succession | null
+  /** Overrules that statement, as `swarm init --force-new-cluster`. */
+  readonly recover?: (request: InitRequest) => Promise<string>
   /** Checks whether the machine can become a node. */
   readonly diagnose: () => Promise<DoctorReport>
   readonly audit: Pick<AuditLog, 'record'>
@@ -134,6 +140,22 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
   error: () => unavailable(removedText, undefined, 'use "meshctl swarm leave", then join again'),
 }
 
+/** The response of a node that has stopped, because its cluster was recovered on other machines. */
+export function supersededError({ manager }: Succession): ApiError {
+  const name = asData(manager)
+  return unavailable(
+    `This node has stopped its tasks, because ${name} has recovered its cluster`,
+    'its volumes are unchanged, and may have writes that the backup lacked',
+    `run \`meshctl swarm leave\` here, and then the command that \`meshctl swarm join-token worker\` prints on ${name}; only if ${name} is to be given up, run \`meshctl swarm init --force-new-cluster\` on the former manager`,
+  )
+}
+
+/** Returns the error of the node's state. */
+function stateErrorOf(node: InactiveNode): ApiError {
+  const succession = node.succession?.()
+  return succession ? supersededError(succession) : stateErrors[node.state()]()
+}
+
 type InactiveRequest = Pick<RequestContext, 'req' | 'res' | 'path' | 'query'>
 
 /** Returns why the node cannot serve a request that needs a cluster. */
@@ -144,7 +166,7 @@ const refusalOf = (node: InactiveNode): ApiError =>
         undefined,
         'try again in a moment',
       )
-    : stateErrors[node.state()]()
+    : stateErrorOf(node)
 
 /** Passes a request to the local engine, unless it needs the cluster's state. */
 async function forwardToEngine(
@@ -189,10 +211,8 @@ async function handleRequest(node: InactiveNode, request: InactiveRequest): Prom
     case 'GET /mesh/doctor':
       if (node.state() !== 'inactive') throw refusalOf(node)
       return writeJson<DoctorReport>({ res }, 200, await node.diagnose())
-    case 'POST /swarm/init': {
-      if (node.state() !== 'inactive') throw alreadyMemberError()
-      return writeJson<string>({ res }, 200, await node.init(parseInitRequest(await readJson(req))))
-    }
+    case 'POST /swarm/init':
+      return writeJson<string>({ res }, 200, await init(node, await readJson(req)))
     case 'POST /swarm/join':
       if (node.state() !== 'inactive') throw alreadyMemberError()
       await node.join(parseJoinRequest(await readJson(req)))
@@ -209,6 +229,14 @@ async function handleRequest(node: InactiveNode, request: InactiveRequest): Prom
   }
 
   res.writeHead(200, { 'content-length': 0 }).end()
+}
+
+function init(node: InactiveNode, body: unknown): Promise<string> {
+  if (node.state() === 'inactive') return node.init(parseInitRequest(body))
+  if (!node.succession?.() || node.recover === undefined) throw alreadyMemberError()
+  const request = parseInitRequest(body)
+  if (request.ForceNewCluster !== true) throw refusalOf(node)
+  return node.recover(request)
 }
 
 function checkLeave(node: InactiveNode, isForced: boolean): void {
@@ -246,25 +274,25 @@ const versionOf = ({ version }: InactiveNode): ApiVersion => ({
   Arch: archOf(),
 })
 
-const infoOf = ({ name, version, runtime, state }: InactiveNode): ApiInfo & JsonFields => ({
+const infoOf = (node: InactiveNode): ApiInfo & JsonFields => ({
   ID: '',
-  Name: name,
-  ServerVersion: version,
+  Name: node.name,
+  ServerVersion: node.version,
   Containers: 0,
   ContainersRunning: 0,
-  Driver: runtime,
+  Driver: node.runtime,
   OperatingSystem: 'linux',
   OSType: 'linux',
   Architecture: arch(),
   NCPU: cpus().length,
   MemTotal: totalmem(),
-  Mesh: { Version: version, Runtime: runtime },
+  Mesh: { Version: node.version, Runtime: node.runtime },
   Swarm: {
     NodeID: '',
     NodeAddr: '',
-    LocalNodeState: state(),
+    LocalNodeState: node.state(),
     ControlAvailable: false,
-    Error: state() === 'error' ? removedText : '',
+    Error: node.state() === 'error' ? stateErrorOf(node).body.what : '',
     RemoteManagers: [],
     Managers: 0,
     Nodes: 0,

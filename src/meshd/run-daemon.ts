@@ -4,6 +4,7 @@ import type { Log } from '#mesh/base/log.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { protectedFiles, loadNodeState } from '#mesh/node/node-state.ts'
 import { startMeshNode } from '#mesh/node/start-mesh-node.ts'
+import { askForSuccession } from '#mesh/transport/control/succession-client.ts'
 import { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { collectTraffic } from '#api/traffic/handlers.ts'
@@ -37,7 +38,7 @@ import { stopIngresses } from '#node/ingress-control/predecessors.ts'
 import { createUsage } from '#node/usage/create-usage.ts'
 import { startLeader } from '#manager/start-leader.ts'
 import { explainFault } from './lifecycle/explain-fault.ts'
-import { Lifecycle, type NodeRun } from './lifecycle/lifecycle.ts'
+import { Lifecycle, type NodeEnd, type NodeRun } from './lifecycle/lifecycle.ts'
 import { warnOnDemotion } from './lifecycle/demotion.ts'
 import { meshPolicyFor } from '#model/cluster/mesh-policy.ts'
 import { LogNames } from '#model/cluster/log-names.ts'
@@ -59,6 +60,7 @@ import { readEdgeLabels } from '#node/state/read-edge-labels.ts'
 import { finishRestoring } from '#node/state/restoring.ts'
 import { TableFeed } from '#node/state/table-feed.ts'
 import { TaskConfirmation } from '#node/state/task-confirmation.ts'
+import { SuccessionWatch } from '#node/succession/succession-watch.ts'
 import { printBanner } from './banner.ts'
 import { startAgent } from './start-agent.ts'
 import { startApi } from './start-api.ts'
@@ -69,11 +71,8 @@ import { startTransfers } from './start-transfers.ts'
 interface StopRequest {
   /** Leave the ingress process running, for the next daemon to adopt. */
   readonly leaveRunning: boolean
-  /**
-   * What becomes of the node's membership. A node that left or was removed stops its tasks. One
-   * that left also deletes its state.
-   */
-  readonly membership: 'kept' | 'left' | 'removed'
+  /** What becomes of the node's membership. Unless it is kept, the node stops its tasks. */
+  readonly membership: NodeEnd
 }
 
 const normalStop: StopRequest = { leaveRunning: false, membership: 'kept' }
@@ -192,7 +191,7 @@ type StartedNode = AfterTasks & Awaited<ReturnType<typeof serveApi>>
  * Runs the node as a member of its cluster. This is the composition root: the parts start in the
  * order in which they appear in this file, and `scope` stops them in reverse order.
  */
-async function runNode(run: NodeRun, daemon: DaemonParts): Promise<StopRequest['membership']> {
+async function runNode(run: NodeRun, daemon: DaemonParts): Promise<NodeEnd> {
   const stopped = Promise.withResolvers<StopRequest>()
   void daemon.stopped.then(stopped.resolve)
   void run.interrupted.then((reason) => stopped.resolve(commandStops[reason]))
@@ -294,7 +293,18 @@ async function startMesh(context: NodeContext) {
   await readEdgeLabels(store.view.catalog)
   const watchView = (listener: () => void) => store.onChange(listener)
   const shared = { node, view: () => store.view, watchView, clock, random, log }
-  return { node, mode, store, shared, address, dataPathHost, describeNode, detours, loopDelay }
+
+  const succession = scope.use(
+    await SuccessionWatch.start({
+      ...shared,
+      disk,
+      ask: (to, request) => askForSuccession(to, request, clock),
+    }),
+  )
+  void succession.superseded.then((by) => stopped.resolve({ leaveRunning: false, membership: by }))
+
+  const addresses = { address, dataPathHost, describeNode, detours }
+  return { node, mode, store, shared, succession, loopDelay, ...addresses }
 }
 
 /** Starts the floating addresses, the clients of other nodes, and the leader's controllers. */
@@ -458,6 +468,7 @@ async function serveApi(context: AfterTasks) {
     advertiseAddr: () => address.current,
     eventLoopDelayMs: (windowMs) => loopDelay.recentMs(windowMs),
     membership: run.commands,
+    succession: context.succession,
     socket: run.socket,
     engine: run.engine,
     audit: context.audit,
@@ -500,23 +511,27 @@ async function announceStart(context: StartedNode): Promise<void> {
 /** Hands over and drains what the node serves, while all of its parts still run. */
 async function prepareStop(context: StartedNode, stopRequest: StopRequest): Promise<void> {
   const { log, shutdown, floating, ingress, agent, snapshots } = context
-  log.info({ ...stopRequest }, 'stopping')
+  const { membership } = stopRequest
+  const isSuperseded = typeof membership === 'object'
+  log.info({ ...stopRequest, ...(isSuperseded && { membership: 'superseded' }) }, 'stopping')
+  if (membership === 'left') await context.succession.noteLeave()
+
   // The other nodes have dropped the records of a removed one, so none would take over from it.
-  if (stopRequest.membership === 'removed') floating[Symbol.dispose]()
+  if (membership === 'removed' || isSuperseded) floating[Symbol.dispose]()
   else if (!stopRequest.leaveRunning) {
     await shutdown.run('addresses', floating.handOver(), maxHandOverMs)
   }
   const tasksTimeoutMs = agent.stopMs() + stopMarginMs
-  if (stopRequest.membership !== 'kept') {
-    await shutdown.run('tasks', agent.retire(), tasksTimeoutMs)
-    await shutdown.run('snapshots', snapshots.clear())
+  if (membership !== 'kept') {
+    await shutdown.run('tasks', agent.retire(isSuperseded), tasksTimeoutMs)
+    if (!isSuperseded) await shutdown.run('snapshots', snapshots.clear())
   } else if (!stopRequest.leaveRunning && (await isMachineStopping())) {
     // The engine would stop them all at once, and after the overlay networks have ended.
     await extendStopTimeout(tasksTimeoutMs + stopMarginMs)
     await shutdown.run('tasks', agent.stopTasks(), tasksTimeoutMs)
   }
   const containers = ingress.overlayContainerCount
-  if (containers > 0 && stopRequest.membership === 'kept' && !stopRequest.leaveRunning) {
+  if (containers > 0 && membership === 'kept' && !stopRequest.leaveRunning) {
     log.info({ containers }, overlayStopNotice)
     await shutdown.run('overlay drain', agent.withdraw(), agent.drainMs() + 2 * closeTimeoutMs)
   }

@@ -111,7 +111,7 @@ export interface RunningAgent extends AsyncDisposable {
   /** Drains the tasks on overlay networks that other nodes can stand in for. */
   withdraw(): Promise<void>
   /** Stops and removes every task, because the node leaves its cluster. */
-  retire(): Promise<void>
+  readonly retire: Agent['retire']
 }
 
 /** Creates this node's container engine and agent, and connects them to the store and the ingress. */
@@ -263,8 +263,8 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     stopMs: () => agent.stopMs,
     stopTasks: () => agent.stopTasks(),
     withdraw: () => agent.withdraw((task) => isServedElsewhere(store.view, task)),
-    async retire() {
-      await Promise.all([agent.retire(), aliases?.keeper.leave(), calls.leave()])
+    async retire(isUrgent) {
+      await Promise.all([agent.retire(isUrgent), aliases?.keeper.leave(), calls.leave()])
       await savedLogs.clear()
     },
     async [Symbol.asyncDispose]() {

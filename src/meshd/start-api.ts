@@ -30,6 +30,7 @@ import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { systemRandom as random } from '#platform/runtime/system-random.ts'
 import type { ClusterStore } from '#node/state/cluster-store.ts'
 import type { RunningImages } from '#node/images/start-images.ts'
+import type { SuccessionWatch } from '#node/succession/succession-watch.ts'
 import type { RunningAgent } from './start-agent.ts'
 import type { RunningBackups } from './start-backups.ts'
 
@@ -43,6 +44,7 @@ export interface StartApiOptions {
   readonly agent: RunningAgent
   readonly backups: RunningBackups
   readonly membership: ApiDeps['membership']
+  readonly succession: SuccessionWatch
   readonly audit: ApiDeps['audit']
   readonly snapshots: ApiDeps['snapshots']
   readonly trafficController: ApiDeps['trafficController']
@@ -142,6 +144,7 @@ export async function startApi(
       isMember: (peer) => node.isMember(peer),
       onJoin: (request, remoteHost) => node.handleJoin(request, remoteHost),
       onRenewal: (request) => node.handleRenewal(request),
+      onSuccession: (request) => options.succession.answer(request),
       externalClients: scope.use(users),
       onApiConnection: (socket: TLSSocket, peer) => {
         callers.set(socket, { kind: 'peer', node: peer.nodeId })

@@ -845,6 +845,10 @@ export interface Cluster {
   readonly AddressPools?: { readonly Pools: readonly string[]; readonly SubnetSize: number }
   /** The data path port that joining nodes adopt, if `swarm init` named one. */
   readonly DataPathPort?: number
+  /** The signed statement that this cluster has taken over from a lost one; see `src/node/succession`. */
+  readonly Succession?: Readonly<
+    Record<'formerClusterId' | 'clusterId' | 'manager' | 'signature', string>
+  >
 }
 
 /** A CA rotation in progress. */

@@ -205,4 +205,4 @@ export const awaitStartHint = 'wait until the node has started; if that takes mi
 
 /** The advice for a worker whose managers may all be lost. A worker has no state to continue from. */
 export const lostManagersHint =
-  'only if all managers are lost for good, run `meshctl swarm leave --force`, `meshctl swarm init` and `meshctl cluster recover` here; see "All managers are lost" in docs/data/backup.md'
+  'only if all managers are lost for good, switch them off, and run `meshctl cluster recover` here; see "Two machines" in docs/operate/lost-machine.md'

@@ -47,6 +47,8 @@ export const promises: Readonly<Record<string, string>> = {
   'a failover': "a lost node's volume returns from its backup",
   'a database after the loss of its node':
     "a lost node's PostgreSQL returns with the rows of its backup",
+  'one command replaces a lost manager, which then stays stopped':
+    'the last machine recovers the cluster with one command, and the lost ones stop',
   "CrowdSec's bans": "CrowdSec's bans are enforced and shown",
   'live requests': 'tap shows the requests of every node',
   'a notification': 'a failed job is reported to a receiver',

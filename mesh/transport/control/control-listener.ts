@@ -31,14 +31,20 @@ import {
   type RenewalReply,
   type RenewalRequest,
 } from '../../wire/renewal-message.ts'
+import {
+  maxSuccessionBytes,
+  successionRequest,
+  type SuccessionReply,
+  type SuccessionRequest,
+} from '../../wire/succession-message.ts'
 import { InboundHandshakes } from '../inbound-handshakes.ts'
 import { dualStackHost, listenOrThrow } from '../local-address.ts'
 import { RejectionLog } from '../rejection-log.ts'
-import { joinAlpn, memberApiAlpn, renewAlpn } from './control-protocol.ts'
+import { joinAlpn, memberApiAlpn, renewAlpn, successionAlpn } from './control-protocol.ts'
 import { MemberConnections } from './member-connections.ts'
 import { UnaryServer, type UnaryServerDeps } from './unary-server.ts'
 
-const nodeAlpn = [joinAlpn, renewAlpn, memberApiAlpn[0]]
+const nodeAlpn = [joinAlpn, renewAlpn, successionAlpn, memberApiAlpn[0]]
 
 /** Serves the clients that are not nodes, with a certificate and a trust store of its own. */
 export interface ExternalClients {
@@ -57,6 +63,8 @@ export interface ControlListenerOptions {
   readonly onJoin: (request: JoinRequest, remoteAddress: string) => Promise<JoinReply>
   /** Handles a member's request for a new certificate. */
   readonly onRenewal: (request: RenewalRequest) => Promise<RenewalReply>
+  /** Says whether a cluster has a successor. Default: a refusal. */
+  readonly onSuccession?: (request: SuccessionRequest) => SuccessionReply
   /** Receives a member's authenticated HTTP connection. Each request is authorised separately. */
   readonly onApiConnection: (socket: TLSSocket, peer: PeerIdentity) => void
   readonly externalClients?: ExternalClients
@@ -71,8 +79,8 @@ export interface ControlListenerOptions {
 /**
  * The TLS server on the control port (2377). ALPN selects the protocol.
  *
- * Join and renewal need no client certificate, because their requests carry their own proof. The
- * HTTP API needs a member's certificate. Every other connection goes to `externalClients`, or is closed.
+ * Join, renewal and succession need no client certificate, because their messages carry their own proof.
+ * The HTTP API needs a member's certificate. Every other connection goes to `externalClients`, or is closed.
  *
  * Strangers, workers, managers and external clients each have a limit of their own. The port has no further
  * limit, because one of these groups could use that up for the others.
@@ -84,6 +92,7 @@ export class ControlListener {
   readonly #deps: UnaryServerDeps
   readonly #joins: UnaryServer<JoinRequest, JoinReply>
   readonly #renewals: UnaryServer<RenewalRequest, RenewalReply>
+  readonly #successions: UnaryServer<SuccessionRequest, SuccessionReply>
   readonly #rejections: RejectionLog
   readonly #members: MemberConnections
   readonly #sockets = new Set<Socket>()
@@ -100,6 +109,7 @@ export class ControlListener {
     this.#identity = options.identity
     this.#joins = createJoinServer(options, deps)
     this.#renewals = createRenewalServer(options, deps)
+    this.#successions = createSuccessionServer(options, deps)
     this.#rejections = new RejectionLog('control connection refused', deps)
     const { isMember } = options
     this.#members = new MemberConnections({ ...deps, isMember, identity: () => this.#identity })
@@ -198,7 +208,9 @@ export class ControlListener {
     const remoteAddress = plainHost(socket.remoteAddress)
     if (socket.alpnProtocol === joinAlpn) void this.#joins.serve(socket, remoteAddress)
     else if (socket.alpnProtocol === renewAlpn) void this.#renewals.serve(socket, remoteAddress)
-    else this.#refuse(socket, 'no ALPN protocol was negotiated')
+    else if (socket.alpnProtocol === successionAlpn) {
+      void this.#successions.serve(socket, remoteAddress)
+    } else this.#refuse(socket, 'no ALPN protocol was negotiated')
   }
 
   #admitMember(socket: TLSSocket): void {
@@ -254,13 +266,26 @@ const createRenewalServer = (options: ControlListenerOptions, deps: UnaryServerD
     deps,
   )
 
+const createSuccessionServer = (options: ControlListenerOptions, deps: UnaryServerDeps) =>
+  new UnaryServer<SuccessionRequest, SuccessionReply>(
+    {
+      name: 'succession',
+      schema: successionRequest,
+      maxBytes: maxSuccessionBytes,
+      timeoutMs: options.requestTimeoutMs,
+      handle: (request) => Promise.resolve(options.onSuccession?.(request) ?? refuse('not served')),
+      refuse,
+    },
+    deps,
+  )
+
 /**
  * Returns the options of the control port's TLS server. A joining node has no certificate, so TLS
  * only requests one. `#admitMember` requires it.
  */
 const tlsOptions = (identity: NodeIdentity) => ({
   ...serverTlsOptions(identity, {
-    alpn: [joinAlpn, renewAlpn, ...memberApiAlpn],
+    alpn: [joinAlpn, renewAlpn, successionAlpn, ...memberApiAlpn],
   }),
   rejectUnauthorized: false,
 })

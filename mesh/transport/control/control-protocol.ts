@@ -1,5 +1,5 @@
-// Framing and dialing for the join and renewal protocols on the control port. Each is one JSON
-// request and one JSON response over TLS.
+// Framing and dialing for the join, renewal and succession protocols on the control port. Each is one
+// JSON request and one JSON response over TLS.
 import { connect, type TLSSocket } from 'node:tls'
 import type * as z from 'zod'
 import { afterRunning, type Clock } from '../../base/clock.ts'
@@ -12,6 +12,8 @@ import { connectTcp, connectThrough, type DetourTicket, type SocketFactory } fro
 export const joinAlpn = 'mesh-join/2'
 /** The ALPN id of the renewal protocol, which also works with an expired certificate. */
 export const renewAlpn = 'mesh-renew/1'
+/** The ALPN id of the succession protocol, which is spoken between two clusters. */
+export const successionAlpn = 'mesh-succession/1'
 
 /** The ALPN ids of the HTTP API. The first tells a node from an external client. */
 export const memberApiAlpn = ['mesh-api/1', 'http/1.1'] as const

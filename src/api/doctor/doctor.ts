@@ -489,7 +489,10 @@ async function askNode(
     path: `/mesh/doctor/self?index=${appliedIndex}&programs=${programs.join()}`,
     schema: responseSchema,
   })
-  if ('error' in result) return { kind: 'silent', ...result }
+  if ('error' in result) {
+    const isForeign = context.deps.succession.foreignNodes.has(id)
+    return { kind: 'silent', ...result, ...(isForeign && { isForeign }) }
+  }
   const { startedAtMs, endedAtMs, observation } = result.value
 
   // The offset and the round-trip delay, as in NTP (RFC 5905 §8).

@@ -1,38 +1,25 @@
 // `POST /mesh/recovery`: gives a new cluster the state of a lost one, from a backup target.
 import * as z from 'zod'
-import { nodeId } from '#mesh/base/ids.ts'
-import { causeOf, describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
+import { describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import { imagesFolder } from '#model/backup/image-snapshots.ts'
 import { blobsOf } from '#model/images/image.ts'
 import { restoreImages } from '#node/backup/image-backups.ts'
-import { parseTargetAddress } from '#model/backup/address.ts'
-import { stateRepositoryName } from '#model/backup/repository.ts'
-import { unlistedBackups } from '#model/backup/retention.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RecoveryPlan, RecoveryRequest } from '#model/responses/recovery.ts'
 import { planSurvivors } from '#model/volumes/survivors.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
-import { repositoryPassword, scanHostKeys } from '#node/backup/repository.ts'
-import { isInterruption } from '#node/backup/run/repeat.ts'
-import { findNode } from '../cluster/nodes.ts'
 import { planRestore, splitIntoBatches } from '../cluster/restore-plan.ts'
-import {
-  decodeSnapshot,
-  maxSnapshotBytes,
-  stateFileName,
-  type ClusterSnapshot,
-} from '../cluster/snapshot-file.ts'
-import { requireManagersOf, writeBatches } from '../cluster/snapshot.ts'
+import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
+import { writeBatches } from '../cluster/snapshot.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
-import { ApiError, badRequest, missing, unavailable } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
-import { sendJson } from '../server/request-context.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
 import { lostMountsOf, withAwaitedMounts, withStoppedServices } from './awaited-mounts.ts'
-import { matchesAt, snapshotId, timeOrId } from './choose-backup.ts'
+import { snapshotId, timeOrId } from './choose-backup.ts'
 import {
   bodiesOf,
   formerNodesOf,
@@ -42,10 +29,16 @@ import {
   planLabels,
   planReceivers,
   planTargets,
-  savedTargetOf,
   stateToRestore,
-  type ReachedTarget,
 } from './recovery-plan.ts'
+import { readState, type SavedState } from './saved-state.ts'
+import {
+  awaitOwnVolumes,
+  caKeyOf,
+  planSuccession,
+  planTakeover,
+  requireLostManagers,
+} from './takeover.ts'
 import { surveyTargets } from './target-survey.ts'
 
 const requestSchema = z.strictObject({
@@ -57,27 +50,52 @@ const requestSchema = z.strictObject({
   Confirmed: snapshotId.optional(),
 })
 
-const readTimeoutMs = 600_000
 const imagesTimeoutMs = 3_600_000
 
 /**
  * Restores a lost cluster's state from a backup target, or only responds with the plan until the
  * client confirms it. The volumes keep their former homes, so their tasks wait until the client has
  * failed each over. A repeated request does only what is missing.
+ *
+ * On a worker whose managers are lost, the confirmed request only creates the new cluster.
  */
 export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context, request) => {
-  context.requireManager()
   const wanted = await decodeBody(request, requestSchema, 'request')
+  const recover = context.isManager ? recoverOnManager : takeOver
+  sendJson(request, 200, await recover(context, wanted, request))
+}
 
-  const { reached, accessTo, backup, file, Warnings } = await readState(
-    context,
-    await context.linearizableView(),
-    wanted,
-  )
+/** Lets a worker replace its lost cluster by an empty one, once it has read the backup. */
+async function takeOver(
+  context: ApiContext,
+  wanted: RecoveryRequest,
+  request: RequestContext,
+): Promise<RecoveryPlan> {
+  requireLostManagers(context, request, wanted)
+  const found = await readState(context, context.localView(), wanted)
+  const plan = {
+    ...describeState(context, found),
+    ...planTakeover(context, found.saved),
+    ...(found.Warnings.length > 0 && { Warnings: found.Warnings }),
+    IsResumed: false,
+    MissingNodes: [],
+  }
+  if (wanted.Confirmed === undefined) return plan
+
+  // A manager may have returned during the read.
+  requireLostManagers(context, request, wanted)
+  await context.deps.membership.takeOver(context.deps.advertiseAddress)
+  return plan
+}
+
+async function recoverOnManager(
+  context: ApiContext,
+  wanted: RecoveryRequest,
+): Promise<RecoveryPlan> {
+  const found = await readState(context, await context.linearizableView(), wanted)
+  const { reached, accessTo, backup, saved, target, Warnings } = found
   const view = await context.linearizableView()
-  const { node, clock, log } = context.deps
-  const saved = decodeSnapshot(file, (version) => requireManagersOf(version, view.catalog))
-  const target = savedTargetOf(saved, reached)
+  const { node, clock, log, succession } = context.deps
   const IsResumed = hasState(view.catalog, saved, target)
 
   // The targets may have backups that are newer than the saved state.
@@ -103,6 +121,7 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
   if (wanted.Confirmed !== undefined) {
     const write = (plan: (view: ClusterView) => Parameters<typeof splitIntoBatches>[0]) =>
       retryOnContention(context, (now) => writeBatches(context, splitIntoBatches(plan(now))))
+    if (!wanted.IsDrill) await write((now) => planSuccession(now, saved, node.self))
     // Before the services, whose tasks would fail without their images.
     Warnings.push(...(await recoverImages(context, snapshot, accessTo(imagesFolder), backup.AtMs)))
     if (!isWritten) {
@@ -124,37 +143,48 @@ export const recoverCluster: ApiHandler<'POST /mesh/recovery'> = async (context,
 
     await write(({ catalog }) => planEpochs(catalog, snapshot))
     await write(({ catalog }) =>
-      planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill }),
+      planTargets(catalog, snapshot, target, { ...reached, isDrill: wanted.IsDrill === true }),
     )
+    if (!isWritten) await awaitOwnVolumes(context, saved)
     await write(planSurvivors)
 
     // The constraints are known only now that the services are restored.
     const written = await context.linearizableView()
     const waiting = lostVolumesOf(written, snapshot, formerNodes)
     Mounts = lostMountsOf(written)
-    Volumes = Volumes.map((volume) => waiting.find(({ ID }) => ID === volume.ID) ?? volume)
+    Volumes = Volumes.flatMap((volume) => waiting.find(({ ID }) => ID === volume.ID) ?? [])
     if (!wanted.IsDrill) await write(({ catalog }) => planReceivers(catalog, node.clusterId))
     log.warn({ backup: backup.ID, from: snapshot.clusterId }, 'recovered the state of a cluster')
   }
 
-  const count = (kind: string): number => snapshot.objects.filter((it) => it.kind === kind).length
-  sendJson(request, 200, {
-    Snapshot: backup.ID,
-    TakenAt: formatRfc3339(snapshot.takenAtMs),
-    Now: formatRfc3339(clock.nowMs()),
-    Target: target.Name,
+  const wasMember = succession.formerMembership?.clusterId === saved.clusterId
+  const hasSigned = wanted.Confirmed !== undefined && !wanted.IsDrill && caKeyOf(saved) !== ''
+  return {
+    ...describeState(context, found),
     IsResumed,
+    Volumes,
+    ...(wasMember && hasSigned && { StopsFormerNodes: true }),
+    ...(Mounts && { Mounts }),
+    ...(Warnings.length > 0 && { Warnings }),
+    MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)).toSorted(),
+  }
+}
+
+/** Returns the fields of a plan that follow from the backup alone. */
+function describeState({ deps }: ApiContext, { backup, saved, target }: SavedState) {
+  const count = (kind: string): number => saved.objects.filter((it) => it.kind === kind).length
+  return {
+    Snapshot: backup.ID,
+    TakenAt: formatRfc3339(saved.takenAtMs),
+    Now: formatRfc3339(deps.clock.nowMs()),
+    Target: target.Name,
     Counts: {
       service: count('service'),
       network: count('network'),
       secret: count('secret'),
       config: count('config'),
     },
-    Volumes,
-    ...(Mounts && { Mounts }),
-    ...(Warnings.length > 0 && { Warnings }),
-    MissingNodes: formerNodes.flatMap(({ name, successor }) => (successor ? [] : name)).toSorted(),
-  })
+  }
 }
 
 /** Restores the blobs of the snapshot's pushed images. Returns a warning if that fails, because the data must not wait. */
@@ -181,76 +211,3 @@ async function recoverImages(
     ]
   }
 }
-
-async function readState(context: ApiContext, view: ClusterView, wanted: RecoveryRequest) {
-  const { Address, Password, Credentials: credentials, Confirmed, At } = wanted
-  const address = parseTargetAddress(Address)
-  if ('problem' in address) throw badRequest('invalid backup target', address.problem)
-
-  try {
-    const place = {
-      Address,
-      ...(address.kind === 'node' && {
-        StoreNode: nodeId(findNode(view, address.node, context.deps.node.self).id),
-      }),
-      ...(address.kind === 'sftp' && { HostKeys: (await scanHostKeys(address)).join('\n') }),
-    }
-    const accessTo = (folder: string): RepositoryAccess => ({
-      ...place,
-      Repository: folder,
-      Password: repositoryPassword(Password, folder),
-      ...(credentials !== undefined && {
-        Credentials: Buffer.from(credentials).toString('base64'),
-      }),
-    })
-    const access = accessTo(stateRepositoryName)
-
-    using limit = deadline(context.deps.clock, readTimeoutMs)
-    const restic = context.deps.openRepository(access, limit.signal)
-    const Warnings: string[] = []
-    const onUnreadable = (_id: string, reason: string): void => {
-      Warnings[0] = `a backup of the state that may be newer cannot be read: ${reason}`
-    }
-    const snapshots = (await restic.snapshots({ onUnreadable })).map((it) => ({
-      ...it,
-      folder: access.Repository,
-    }))
-    const backups = unlistedBackups(
-      { Name: access.Repository, Backups: [], Outcomes: {} },
-      snapshots,
-    )
-
-    const backup = backups.find((it) => matchesAt(it, Confirmed ?? At))
-    if (backup === undefined) {
-      throw noState(Address, backups.length > 0 ? `none matches ${Confirmed ?? At}` : undefined)
-    }
-    const reached: ReachedTarget = { ...place, Password, credentials }
-    return {
-      reached,
-      accessTo,
-      backup,
-      Warnings,
-      file: await restic.readFile(backup.ID, stateFileName, maxSnapshotBytes),
-    }
-  } catch (error) {
-    if (error instanceof ApiError) throw error
-    if (isFault(error, 'backup/no-repository')) throw noState(Address)
-    if (isFault(error, 'backup/wrong-password')) {
-      const hint = 'use the one that `meshctl backup target add` printed'
-      throw badRequest(`the password does not open the backups at ${Address}`, undefined, hint)
-    }
-    const { why, hint } = causeOf(
-      error,
-      'check the address and the credentials, and that this manager can reach the server',
-    )
-    const refuse = isInterruption(error) ? unavailable : badRequest
-    throw refuse(`cannot read the backups at ${Address}`, quote(why), hint)
-  }
-}
-
-const noState = (address: string, why?: string): ApiError =>
-  missing(
-    `${address} has no backup of a cluster's state`,
-    why,
-    'use the address that was given to `meshctl backup target add`',
-  )

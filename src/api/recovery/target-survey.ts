@@ -23,6 +23,7 @@ import { targetKind, type BackupTarget } from '#model/backup/target.ts'
 import { toJson, typedBody } from '#model/catalog-object.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import { copiesOf } from '#model/volumes/report.ts'
@@ -85,6 +86,11 @@ export async function surveyTargets(
   for (const target of bodiesOf(snapshot, targetKind)) {
     const Target = target.Name
     const accessOf = accessToSaved(target, input)
+    const { StoreNode } = accessOf('')
+    if (StoreNode !== undefined && nodeById(view.catalog, StoreNode) === undefined) {
+      warnings.push(`the target ${Target} is left out, until its node has joined`)
+      continue
+    }
 
     // A silence must not decide which backup is taken, and a lasting fault must not prevent the recovery.
     const read = async <T>(what: string, call: (signal: AbortSignal) => Promise<T>) => {

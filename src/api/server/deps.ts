@@ -11,6 +11,7 @@ import type { StandaloneRelay } from '#node/containers/standalone/standalone-rel
 import type { DiagnosticSources } from '#node/doctor/node-parts.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
+import type { SuccessionWatch } from '#node/succession/succession-watch.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { CallRecord } from '#model/calls/call-record.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
@@ -28,12 +29,14 @@ import type { TargetProblem } from '#model/diagnosis/observations.ts'
 import type { FanOut } from './fan-out.ts'
 import type { NodeEndpoint } from './api-dialer.ts'
 
-/** Commands that stop this node. Both resolve after this API has been closed. */
+/** Commands that stop this node. They resolve after this API has been closed. */
 export interface MembershipCommands {
   /** Removes the node's tasks and deletes its cluster state. */
   leave(): Promise<void>
   /** Restarts the node as the only manager of its cluster, and resolves with its id. */
   recover(request: { readonly [Field in AddressField]?: string | undefined }): Promise<string>
+  /** Leaves the cluster, and creates an empty one with the same addresses. */
+  takeOver(advertiseAddr: string): Promise<void>
 }
 
 type AddressField = 'ListenAddr' | 'AdvertiseAddr' | 'DataPathAddr'
@@ -136,6 +139,7 @@ export interface ApiDeps extends UsageSources {
   readonly dialStream: (node: NodeId) => NodeEndpoint
   readonly fanOut: FanOut
   readonly membership: MembershipCommands
+  readonly succession: Pick<SuccessionWatch, 'formerMembership' | 'foreignNodes'>
   readonly diagnostics: DiagnosticSources
   readonly clock: Clock
   readonly random: Random

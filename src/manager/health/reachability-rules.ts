@@ -364,6 +364,11 @@ const stoppedDaemon = outageOf(
   'run `meshctl doctor` there, and `systemctl start meshd` if it is stopped',
 )
 
+const inOtherCluster = outageOf(
+  'the machine now belongs to another cluster, so the same services may run twice',
+  'if that cluster has replaced this one, run `meshctl swarm leave --force` here, which keeps the volumes, and join it; otherwise remove the node with `meshctl node rm`',
+)
+
 const transitions: Readonly<Record<DaemonTransition, Finding>> = {
   starting: {
     severity: 'warning',
@@ -394,6 +399,7 @@ function explainOutage(
 
   const replaced = explainTakenAddress(node, examination)
   if (replaced !== null) return replaced
+  if (node.result.kind === 'silent' && node.result.isForeign) return inOtherCluster
 
   if (isOutboundOnly(view, node.id)) {
     return view.observed.dataPath.get(nodeId(node.id)) === true

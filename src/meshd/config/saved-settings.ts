@@ -93,6 +93,10 @@ const addressNames = new Set(
   'listenAddr port advertiseAddr advertisePort dataPathAddr dataPathPort'.split(' '),
 )
 
+/** Returns those saved flags of a node that `saveStandbySettings` forgets. */
+export const addressFlagsOf = (saved: SavedSettings | null): SavedSettings['flags'] =>
+  Object.fromEntries(Object.entries(saved?.flags ?? {}).filter(([name]) => addressNames.has(name)))
+
 /** Forgets the addresses of a node that leaves its cluster, and makes later starts wait for one. */
 export async function saveStandbySettings(disk: Disk): Promise<void> {
   const saved = await loadSettings(disk)

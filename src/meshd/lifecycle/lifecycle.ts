@@ -1,4 +1,4 @@
-// Moves a daemon between its states: locked, in no cluster, and a running member.
+// Moves a daemon between its states: locked, in no cluster, a running member, and one that was stopped.
 
 import { rm } from 'node:fs/promises'
 import { networkInterfaces } from 'node:os'
@@ -12,6 +12,7 @@ import {
 import {
   inactiveApi,
   inactiveUpgrade,
+  supersededError,
   type InactiveNode,
   type InactiveState,
 } from '#api/inactive-api.ts'
@@ -26,15 +27,24 @@ import { errorMessage, formatProblem, isFault, MeshError } from '#mesh/base/mesh
 import { parseUnlockKey } from '#mesh/identity/keys.ts'
 import { clearNodeState, loadNodeState } from '#mesh/node/node-state.ts'
 import type { AutolockDisk } from '#mesh/storage/autolock-disk.ts'
+import { askForSuccession } from '#mesh/transport/control/succession-client.ts'
+import type { Succession } from '#mesh/wire/succession-message.ts'
 import type { NewCluster } from '#model/cluster/mesh-policy.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { DockerClient } from '#node/containers/docker/docker-client.ts'
 import { StandaloneRelay } from '#node/containers/standalone/standalone-relay.ts'
+import { removeSuccession } from '#node/succession/succession-files.ts'
+import { findSuccessor } from '#node/succession/succession-watch.ts'
 import { productVersion } from '#platform/runtime/paths.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { avoidSwarmPorts, requireEngine } from '../config/choose-runtime.ts'
 import { parseConfig, type Config, type ConfigSources } from '../config/config.ts'
-import { loadSettings, saveStandbySettings, type SavedSettings } from '../config/saved-settings.ts'
+import {
+  addressFlagsOf,
+  loadSettings,
+  saveStandbySettings,
+  type SavedSettings,
+} from '../config/saved-settings.ts'
 import { explainToClient } from './explain-fault.ts'
 import { joinFlags, requireSingleAddress } from './join-flags.ts'
 import { OperatorSocket } from './operator-socket.ts'
@@ -56,6 +66,9 @@ export interface NodeRun {
   /** Must be called once the node serves its API. */
   readonly onStarted: (node: StartedMember) => void
 }
+
+/** What has become of a node's membership when it stops. A statement names the cluster that has taken over. */
+export type NodeEnd = 'kept' | 'left' | 'removed' | Succession
 
 interface StartedMember {
   readonly id: string
@@ -79,7 +92,7 @@ export interface LifecycleDeps {
   /** Stops any ingress process that still runs. */
   readonly stopIngress: () => Promise<void>
   /** Runs the node until it stops, and returns what became of its membership. */
-  readonly runNode: (run: NodeRun) => Promise<'kept' | 'left' | 'removed'>
+  readonly runNode: (run: NodeRun) => Promise<NodeEnd>
 }
 
 type Flags = ConfigSources['flags']
@@ -123,6 +136,8 @@ export class Lifecycle implements AsyncDisposable {
    * binds the cluster ports.
    */
   #report: Promise<DoctorReport> | null = null
+  /** The statement for which the node is stopped. */
+  #succession: Succession | null = null
   #isEntering = false
   #wasLocked = false
   #isStopped = false
@@ -144,7 +159,10 @@ export class Lifecycle implements AsyncDisposable {
       unlock: (key) => this.#unlock(key),
       init: (request) => this.#exclusive(() => this.#init(request)),
       join: (request) => this.#exclusive(() => this.#join(request)),
-      leave: () => (this.#state === 'locked' ? this.#leaveLocked() : this.#leave()),
+      leave: () =>
+        this.#state === 'locked' || this.#succession ? this.#leaveStopped() : this.#leave(),
+      succession: () => this.#succession,
+      recover: (request) => this.#recover(request),
       diagnose: () => (this.#report ??= this.#diagnose().finally(() => (this.#report = null))),
       audit: deps.audit,
     }
@@ -177,7 +195,10 @@ export class Lifecycle implements AsyncDisposable {
       mayCreate = false
       this.#baseFlags = laterFlags
       if (outcome === 'kept' && this.#entry === null) return
-      if (outcome === 'removed' && this.#left === null) await this.#wait('error')
+      this.#succession = typeof outcome === 'object' ? outcome : null
+      const isStopped = outcome === 'removed' || this.#succession !== null
+      if (isStopped && this.#left === null) await this.#wait('error')
+      this.#succession = null
       if (this.#left !== null) await this.#finishLeaving(this.#left)
     }
   }
@@ -208,17 +229,25 @@ export class Lifecycle implements AsyncDisposable {
     this.#interrupt = Promise.withResolvers()
     await this.#socket.open()
     const [level, message, command] = waitingMessages[state]
-    log[level]({ run: `meshctl -H unix://${config.socketPath} swarm ${command}` }, message)
+    const text = this.#succession ? formatProblem(supersededError(this.#succession).body) : message
+    log[level]({ run: `meshctl -H unix://${config.socketPath} swarm ${command}` }, text)
     await Promise.race([this.#interrupt.promise, stopped])
     this.#state = 'pending'
   }
 
-  async #runNode(isMember: boolean): Promise<'kept' | 'left' | 'removed' | 'failed'> {
+  async #runNode(isMember: boolean): Promise<NodeEnd | 'failed'> {
     const { log, runNode, runtime } = this.#deps
     const entry = this.#entry
     const given = await this.#configure(entry?.flags ?? {})
     const ports = isMember || runtime !== 'docker' ? {} : await avoidSwarmPorts(given.config)
     const { config, saved } = await this.#configure({ ...entry?.flags, ...ports })
+
+    const succession = await this.#stopIfSuperseded(config)
+    if (succession !== null) {
+      this.#entry = null
+      entry?.started.reject(supersededError(succession))
+      return succession
+    }
 
     let member: StartedMember | undefined
     this.#interrupt = Promise.withResolvers()
@@ -230,7 +259,11 @@ export class Lifecycle implements AsyncDisposable {
         wasLocked: this.#wasLocked,
         socket: this.#socket,
         engine: { runtime, socketPath: this.#engine && config.dockerSocket, relay: this.#relay },
-        commands: { leave: () => this.#leave(), recover: (request) => this.#recover(request) },
+        commands: {
+          leave: () => this.#leave(),
+          recover: (request) => this.#recover(request),
+          takeOver: (address) => this.#takeOver(address),
+        },
         interrupted: this.#interrupt.promise,
         onStarted: (started) => {
           member = started
@@ -260,6 +293,31 @@ export class Lifecycle implements AsyncDisposable {
       entry.started.reject(error)
       return 'failed'
     }
+  }
+
+  /** Returns the statement that keeps this member from starting, and then ends what an earlier daemon has left running. */
+  async #stopIfSuperseded({ forceNewCluster }: Config): Promise<Succession | null> {
+    const { disk, log, stopIngress } = this.#deps
+    const state = await loadNodeState(disk)
+    if (state === null) return null
+    const succession = await findSuccessor(state, forceNewCluster, {
+      disk,
+      log,
+      clock,
+      ask: (to, request) => askForSuccession(to, request, clock),
+    })
+    if (succession === null) return null
+
+    await this.#removeLeftovers().catch((err: unknown) =>
+      log.warn({ err }, 'cannot remove the tasks'),
+    )
+    await stopIngress()
+    return succession
+  }
+
+  async #removeLeftovers(): Promise<void> {
+    const node = (await loadSettings(this.#deps.disk))?.nodeId
+    if (this.#engine !== null && node !== undefined) await removeLeftovers(this.#engine, node)
   }
 
   /**
@@ -343,6 +401,13 @@ export class Lifecycle implements AsyncDisposable {
     }
   }
 
+  /** Keeps the addresses, because the lost cluster's nodes look for this one there. */
+  async #takeOver(advertiseAddr: string): Promise<void> {
+    const flags = { advertiseAddr, ...addressFlagsOf(await loadSettings(this.#deps.disk)) }
+    await this.#leave()
+    await this.#exclusive(() => this.#start({ flags: { ...flags, autolock: false } }))
+  }
+
   async #check(flags: Flags): Promise<Config> {
     const { config } = await this.#configure(flags)
     if (this.#deps.runtime === 'docker') await requireEngine(config.dockerSocket)
@@ -378,16 +443,16 @@ export class Lifecycle implements AsyncDisposable {
   }
 
   /**
-   * Removes the containers of a locked manager whose unlock key is lost, and leaves the cluster.
+   * Removes the containers of a node that is locked or has a successor, and leaves the cluster.
    * Its tasks cannot drain, because no agent runs.
    */
-  async #leaveLocked(): Promise<void> {
+  async #leaveStopped(): Promise<void> {
+    const state = this.#state
     this.#state = 'pending'
     try {
-      const node = (await loadSettings(this.#deps.disk))?.nodeId
-      if (this.#engine !== null && node !== undefined) await removeLeftovers(this.#engine, node)
+      await this.#removeLeftovers()
     } catch (error) {
-      this.#state = 'locked'
+      this.#state = state
       throw explainToClient(error)
     }
     await this.#leave()
@@ -412,6 +477,7 @@ export class Lifecycle implements AsyncDisposable {
     const { disk, config } = this.#deps
     await clearNodeState(disk)
     await disk.erase()
+    await removeSuccession(disk)
     for (const folder of ['events', 'images']) {
       await rm(join(config.dataDir, folder), { recursive: true, force: true })
     }

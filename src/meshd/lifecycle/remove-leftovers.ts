@@ -3,7 +3,7 @@ import type { LocalEngine } from '#api/server/local-engine.ts'
 import { unavailable } from '#api/server/api-error.ts'
 
 /**
- * Removes the containers and networks of a node whose agent cannot run, because its keys are locked.
+ * Removes the containers and networks of a node whose agent does not run.
  *
  * @throws ApiError 503 if the engine does not remove one of them.
  */

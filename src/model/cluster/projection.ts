@@ -145,7 +145,7 @@ export function reduceTraffic(object: StoredObject): StoredObject {
  */
 export function reduceCluster(object: StoredObject): StoredObject {
   const cluster = typedBody('cluster', object)
-  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation } = cluster
+  const { CreatedAt, CaCertificatePem, CaIntermediatePem, CaRotation, Succession } = cluster
   const { GossipKeys, PseudoAddressKey } = cluster.Secrets
   const Dispatcher = cluster.Spec?.['Dispatcher']
   return withBody(object, {
@@ -156,6 +156,7 @@ export function reduceCluster(object: StoredObject): StoredObject {
     ...(PseudoAddressKey !== undefined && { PseudoAddressKey }),
     ...(CaIntermediatePem !== undefined && { CaIntermediatePem }),
     ...(CaRotation !== undefined && { CaRotation }),
+    ...(Succession !== undefined && { Succession }),
   })
 }
 

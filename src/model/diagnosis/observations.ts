@@ -383,9 +383,14 @@ export type NodeResult =
     }
   /**
    * The node gave no observation. `error` completes a sentence about the node. A slow node is
-   * alive, but took too long.
+   * alive, but took too long. At the address of a foreign one, a node of another cluster answers.
    */
-  | { readonly kind: 'silent'; readonly error: string; readonly isSlow?: true }
+  | {
+      readonly kind: 'silent'
+      readonly error: string
+      readonly isSlow?: true
+      readonly isForeign?: true
+    }
   /**
    * The node was not asked, because the coordinator is a worker, which may not call other nodes.
    */

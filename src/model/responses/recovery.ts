@@ -35,7 +35,7 @@ export interface VolumeRestoreRequest extends BackupFilter {
   readonly Empty?: boolean | undefined
   /** Restores only the named volume. The other volumes of its task keep their data. */
   readonly Only?: boolean | undefined
-  /** The name of a new volume that receives the data. */
+  /** The name of a new volume that receives the data. For a stack, that of the stack whose volumes do. */
   readonly As?: string | undefined
   readonly Node?: string | undefined
   /**
@@ -84,6 +84,7 @@ export interface VolumeRestorePlan {
 
 /** What the restore of a stack will do, or has begun to do. */
 export interface StackRestorePlan {
+  /** The stack whose volumes are replaced. */
   readonly Stack: string
   /** The restores that begin, one for the volumes of each task. */
   readonly Parts: readonly VolumeRestorePlan[]
@@ -188,6 +189,18 @@ export interface RecoveryPlan {
    * with `Confirmed`.
    */
   readonly Mounts?: readonly LostMount[]
+  /**
+   * Only from a worker. With `Confirmed`, it has left its cluster and created an empty one, to which the
+   * client sends the request again.
+   */
+  readonly Takeover?: {
+    /** The names of its managers, which do not answer. */
+    readonly Managers: readonly string[]
+    /** The names of the other workers that still run. */
+    readonly Workers: readonly string[]
+  }
+  /** This node stops the lost cluster's nodes when they reach it. Only after a request with `Confirmed`. */
+  readonly StopsFormerNodes?: true
   /** The names of former nodes that no node of this cluster has. */
   readonly MissingNodes: readonly string[]
   /** Warnings for the operator. Absent if there are none. */

@@ -217,12 +217,17 @@ export class Agent {
 
   /**
    * Drains, stops and removes every task and the task network, because the node leaves its cluster.
+   *
+   * @param isUrgent - All tasks stop at once and undrained, because each write that they confirm is lost.
    */
-  async retire(): Promise<void> {
+  async retire(isUrgent = false): Promise<void> {
     this.#isRetiring = true
     this.status.setStopping()
     this.#isStopping = true
-    await this.#stopInTurn(this.#stopGroups.slice(0, -1), (controller) => controller.unassign())
+    if (isUrgent) for (const controller of this.#controllers.values()) controller.skipDrain()
+    else {
+      await this.#stopInTurn(this.#stopGroups.slice(0, -1), (controller) => controller.unassign())
+    }
     this.#assign([])
     // The wait does not end if the engine is down. Running containers keep the files they mounted.
     await this.#deps.secrets?.prune(() => true)

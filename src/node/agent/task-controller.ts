@@ -121,7 +121,7 @@ export class TaskController {
   /** Aborted when the task is to stop, which ends its waits for overlay networks and responses. */
   readonly #wanted = new AbortController()
   /** Resolved when this node is no longer the home of the task's volume, which ends a drain. */
-  readonly #homeChanged = Promise.withResolvers<void>()
+  readonly #drainSkipped = Promise.withResolvers<void>()
   #listening: Pick<TaskRecord, 'listeningPorts'> = {}
   #baseline: Pick<TaskRecord, 'baseline'> = {}
   #ports: TaskPorts
@@ -300,6 +300,11 @@ export class TaskController {
     this.#step({ kind: 'unassigned' })
   }
 
+  /** Lets the task stop without a wait for its connections. */
+  skipDrain(): void {
+    this.#drainSkipped.resolve()
+  }
+
   stopWithDaemon(): void {
     this.#step({ kind: 'daemon-stopping' })
   }
@@ -406,7 +411,7 @@ export class TaskController {
    * planned move still drains, because it changes the home only after the task has ended.
    */
   #checkHome(): void {
-    if (this.#deps.gate.isOnFormerHome(this.#latest)) this.#homeChanged.resolve()
+    if (this.#deps.gate.isOnFormerHome(this.#latest)) this.skipDrain()
   }
 
   #step(input: TaskInput): void {
@@ -692,7 +697,7 @@ export class TaskController {
         this.#overlays?.drain(this.#task, this.#record?.pid ?? 0, deadlineMs),
         this.#sampleListening(),
       ])
-      await Promise.race([drains, timeout.expired, this.#homeChanged.promise])
+      await Promise.race([drains, timeout.expired, this.#drainSkipped.promise])
     } catch (error) {
       this.#deps.log.warn({ task: this.id, error }, 'drain failed, stopping the task anyway')
     }

@@ -1,5 +1,5 @@
 // The server of a `node:` target. It keeps each repository in a folder, and holds no password. It serves
-// only managers, which open it only on a node that the operator has named as a target.
+// only managers, which open it only on a node that the operator has named as a target, and its own node.
 
 import { mkdir, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
@@ -26,6 +26,7 @@ import { endOfFolders, serveArguments, TargetSession } from './target-session.ts
 
 /** What the store needs from the daemon. */
 export interface BackupStoreDeps extends WatchedView<{ readonly catalog: CatalogReader }> {
+  readonly node: { readonly self: string }
   readonly streams: Pick<NodeStreams, 'serve'>
   readonly clock: Clock
   readonly dataDir: string
@@ -127,13 +128,15 @@ export class BackupStore implements Disposable {
 
   /** Checks a manager's request, and returns the function that serves the stream. */
   async #admit({ peer, params, signal }: StreamRequest): Promise<(stream: Duplex) => void> {
-    const { view, clock } = this.#deps
+    const { node, view, clock } = this.#deps
     const { repository = '', adds } = params
-    const isManager = (): boolean => nodeById(view().catalog, peer)?.role === 'manager'
+    // A worker reads its own store when it recovers the cluster.
+    const isAdmitted = (): boolean =>
+      peer === node.self || nodeById(view().catalog, peer)?.role === 'manager'
     // The peer may have learned of its promotion before this node.
     using limit = deadline(clock, roleTimeoutMs, signal)
-    await waitForView(this.#deps, limit.signal, isManager).catch(() => {})
-    if (!isManager()) throw new Error('only a manager may use the backups that a node stores')
+    await waitForView(this.#deps, limit.signal, isAdmitted).catch(() => {})
+    if (!isAdmitted()) throw new Error('only a manager may use the backups that a node stores')
 
     if (repository === '') {
       const names = await readdir(this.#root)

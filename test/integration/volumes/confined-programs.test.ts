@@ -104,6 +104,7 @@ test(
     const ended = Promise.withResolvers<string>()
     const debug = ({ reason }: { reason: string }): void => ended.resolve(reason)
     using _ = new BackupStore({
+      node: mesh,
       streams,
       view: () => mesh.view(),
       watchView: () => () => {},
@@ -125,7 +126,7 @@ test('a store keeps the key of a repository whose files it cannot read', async (
   using network = new StreamNetwork()
   const mesh = new FakeMesh(new FakeClock())
   const streams = await network.add(mesh.self)
-  const view = { view: () => mesh.view(), watchView: () => () => {} }
+  const view = { node: mesh, view: () => mesh.view(), watchView: () => () => {} }
   const dataDir = join(root, 'node')
   using _ = new BackupStore({ ...view, streams, clock: systemClock, dataDir, log: silentLog })
   await assert.rejects(streams.open(mesh.self, storeService, { repository: 'sick' }, signal))

@@ -128,6 +128,7 @@ async function startProxy(server: TargetServer | null, storeDir?: string, storeA
   const store = await network.add(cluster.node(2))
   for (const [at, it] of [home, store].entries()) locksOf(cluster, at + 1, it)
   const backupStore = new BackupStore({
+    node: { self: cluster.node(storeAt === 0 ? 0 : 2) },
     streams: storeAt === 0 ? streams : store,
     view: () => cluster.mesh.view(),
     watchView: (listener) => cluster.mesh.watchCatalog(listener),

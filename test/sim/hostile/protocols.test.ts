@@ -93,6 +93,7 @@ const protocols: Readonly<Record<string, ((attacker: Attacker) => void) | string
   '/mesh-tls/1': certificates,
   'mesh-join/2': certificates,
   'mesh-renew/1': certificates,
+  'mesh-succession/1': 'test/src/node/succession/succession-watch.test.ts',
   'mesh-bulk/1': tunnel,
   'mesh-tunnel/3': tunnel,
   'mesh-packet/1': 'test/src/ingress/overlay/forwarder.test.ts',

@@ -28,12 +28,17 @@ the snapshot of another cluster only into an empty cluster, which keeps its own
 ID, join tokens and nodes.`
 
 const recoverHelp = `
-Create a new, empty cluster, join all nodes, and then run this command. Each node
-gets the labels and volumes of the former node with the same name. No service
-starts before its data is restored. If you repeat the command, it does only what
-is still missing.
+If all managers are lost, run this on a worker that is left. It creates a new
+cluster, and keeps its own volumes. A former manager that returns stops its tasks.
 
-Example:
+If all machines are lost, first create a new, empty cluster, and join all nodes.
+Each gets the labels and volumes of the former node with the same name.
+
+No service starts before its data is restored. If you repeat the command, it does
+only what is still missing.
+
+Examples:
+  meshctl cluster recover node:n2
   meshctl cluster recover s3:s3.example.com/backups --credentials s3.env`
 
 /** Declares `meshctl cluster` and its subcommands. */

@@ -1,5 +1,5 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
-import { countOf } from '#model/formats/words.ts'
+import { countOf, listOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
 import type {
   LostMount,
@@ -23,7 +23,7 @@ import {
   describeSources,
 } from '../volume/describe-restore.ts'
 import { startConfirmed } from '../volume/restore.ts'
-import { waitForTransfer } from '../volume/wait-transfer.ts'
+import { waitForData } from '../volume/wait-transfer.ts'
 
 interface RecoverFlags {
   readonly credentials?: string
@@ -49,7 +49,7 @@ const maxOutageMinutes = 2
 
 /**
  * `cluster recover`: restores the state of a lost cluster from the backup target at `Address`, and
- * then its mounts and volumes.
+ * then its mounts and volumes. It waits for the data, and not for the tasks.
  *
  * @throws CommandError if the operator does not confirm, or a volume is left without its data.
  */
@@ -61,8 +61,9 @@ export async function recoverCluster(
   const repeat = createRepeat(plainSession, { maxOutageMinutes, isInterruption: isTransient })
   const session: RecoverySession = { ...plainSession, repeat }
   const { client, io } = session
-  // A daemon that is absent, or no manager, is an error at once.
-  await client.call('GET /swarm')
+  // A daemon that is absent, or in no cluster, is an error at once.
+  const { Swarm } = await client.call('GET /info')
+  if (Swarm.LocalNodeState !== 'active') await client.call('GET /swarm')
 
   const { credentials: file, passwordFile } = flags
   const Credentials = file && (await readText(file))
@@ -81,21 +82,24 @@ export async function recoverCluster(
   if (flags.yes !== true) await confirm(session, 'Continue?')
 
   // Restore the state.
-  const done = await repeat(() =>
-    client.call('POST /mesh/recovery', {
-      body: { ...request, Confirmed: plan.Snapshot },
-    }),
-  )
+  const body = { ...request, Confirmed: plan.Snapshot }
+  const carryOut = () => repeat(() => client.call('POST /mesh/recovery', { body }))
+  let done = await carryOut()
+  if (done.Takeover !== undefined) {
+    io.out('Created a new cluster on this node.\n')
+    done = await carryOut()
+  }
   if (!plan.IsResumed) io.out('Restored the state. Services with volumes wait for their data.\n')
   const { Mounts = [], Warnings = [] } = done
   printWarnings(session, { Warnings: Warnings.filter((it) => !plan.Warnings?.includes(it)) })
   await repeat(() => warnOfMounts(session, Mounts))
-  // Before the volumes, because the wait for a task without its image takes minutes.
   const pushAgain = await repeat(() => describeMissingImages(session))
   printWarnings(session, { Warnings: pushAgain })
 
   // Restore the data. A volume that fails does not stop the others.
-  const lost = done.Volumes.filter(({ FoundOn, NeedsAdoption }) => !FoundOn || NeedsAdoption)
+  const lost = done.Volumes.filter(
+    ({ ID, FoundOn, NeedsAdoption }) => (!FoundOn || NeedsAdoption) && !isOnOtherWorker(plan, ID),
+  )
   const failures: { readonly name: string; readonly error: CommandError }[] = []
   const fail: OnFailure = (name, cause) => {
     const error = toCommandError(cause)
@@ -110,18 +114,40 @@ export async function recoverCluster(
   await restoreMounts(session, Mounts, at, fail)
   await restoreVolumes(session, lost, plan, at, fail)
 
-  if (failures.length === 0) {
-    const images = pushAgain.length > 0 ? ', except for the images named above' : ''
-    return io.out(
-      `The cluster is recovered${images}. Users of remote access must be added again.\n`,
-    )
-  }
+  const images = pushAgain.length > 0 ? ', except for the images named above' : ''
+  if (failures.length === 0) io.out(`The cluster is recovered${images}.\n`)
+  const steps = remainingSteps(plan, done).map((step) => `  ${step}\n`)
+  if (!flags.drill) io.out(`Left to do:\n${steps.join('')}`)
+  if (failures.length === 0) return
+
   for (const { error } of failures) io.err(formatError(error))
   throw new CommandError(exitCodes.error, {
     what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
     why: 'see above; the services of these volumes wait',
     hint: 'remove the cause and repeat this command, or use `meshctl volume restore`',
   })
+}
+
+/** Whether a worker that still runs in the lost cluster has a volume. Its data is newer than any backup. */
+const isOnOtherWorker = ({ Volumes, Takeover }: RecoveryPlan, id: string): boolean =>
+  Volumes.some(({ ID, FoundOn = '' }) => ID === id && Takeover?.Workers.includes(FoundOn))
+
+/** Lists what only the operator can do after a recovery. */
+function remainingSteps({ Takeover }: RecoveryPlan, done: RecoveryPlan): string[] {
+  const workers = Takeover?.Workers ?? []
+  const absent = done.MissingNodes.filter((name) => !workers.includes(name))
+  const steps = [
+    workers.length > 0 &&
+      `Run \`meshctl swarm leave\` on ${listOf(workers)}, and join again. Volumes there wait for that.`,
+    'Point your DNS records or your load balancer at this cluster.',
+    'Add the users of remote access again.',
+    absent.length > 0 &&
+      (done.StopsFormerNodes
+        ? `Join ${listOf(absent)} again. A former node stops its tasks once it reaches this one.`
+        : `Keep ${listOf(absent)} away from visitors, because a former node would start its tasks again.`),
+    '`meshctl service ls` shows when the tasks run.',
+  ]
+  return steps.filter((step) => step !== false)
 }
 
 /** Returns a warning that names the services' pushed images which no manager has, or no warning. */
@@ -188,11 +214,15 @@ async function restoreMounts(
   if (ready.size > 0) await setServicesState('start', session, [...ready], { detach: true })
 }
 
+const describeTakeover = ({ Managers }: NonNullable<RecoveryPlan['Takeover']>): string =>
+  `No manager answers (${listOf(Managers)}). This node stops its tasks, leaves that cluster for good, and creates a new one.`
+
 function describePlan(plan: RecoveryPlan, { drill }: RecoverFlags): string[] {
   const counts = Object.entries(plan.Counts).map(([kind, count]) => countOf(count, kind))
   return [
     `The backup of the state is ${describeAge(plan.TakenAt, plan.Now)}: ${counts.join(', ')}.`,
     ...(plan.IsResumed ? ['This cluster has that state already, and keeps its own.'] : []),
+    ...(plan.Takeover ? [describeTakeover(plan.Takeover)] : []),
     ...plan.Volumes.map((volume) => describeVolume(volume, plan.Now)),
     drill
       ? `All services will start, but this cluster will not write to ${plan.Target}.`
@@ -291,7 +321,7 @@ async function restoreVolumes(
 
   for (const [id, name] of transfers) {
     try {
-      for (const { Name, Home } of await waitForTransfer(session, id)) {
+      for (const { Name, Home } of await waitForData(session, id)) {
         io.out(`Restored ${Name} on ${Home}.\n`)
       }
     } catch (error) {

@@ -74,6 +74,17 @@ export const namesOf = (volumes: readonly VolumeReport[]): string =>
 export async function waitForTransfer(
   session: Session,
   id: string,
+  options: { readonly isQuiet?: boolean } = {},
+): Promise<VolumeReport[]> {
+  const volumes = await waitForData(session, id, options)
+  await waitForTasks(session, volumes)
+  return volumes
+}
+
+/** Like `waitForTransfer`, but it does not wait for the tasks. */
+export async function waitForData(
+  session: Session,
+  id: string,
   { isQuiet = false } = {},
 ): Promise<VolumeReport[]> {
   const volumes = await followVolumes(
@@ -97,7 +108,6 @@ export async function waitForTransfer(
     const what = `the ${Cause} of ${namesOf(volumes)} to ${To} failed, and ${outcome}`
     throw new CommandError(exitCodes.error, { what, ...cause })
   }
-  await waitForTasks(session, volumes)
   return volumes
 }
 

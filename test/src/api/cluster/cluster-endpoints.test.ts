@@ -196,7 +196,7 @@ test('a concurrent leave and demotion leave one manager', async () => {
 })
 
 test('a manager leaves by force although it has become the last manager meanwhile', async () => {
-  const membership = { leave: async () => {}, recover: async () => '' }
+  const membership = { leave: async () => {}, recover: async () => '', takeOver: async () => {} }
   await using server = await startApi({ membership }, { nodes: ['n1', 'n2'] })
   const propose = server.mesh.propose.bind(server.mesh)
   server.mesh.propose = async (...proposal) => {
@@ -270,6 +270,7 @@ test('a worker can leave, and a manager only with force', async () => {
       leaveCount++
     },
     recover: async () => '',
+    takeOver: async () => {},
   }
   {
     await using server = await startApi({ membership })
@@ -312,7 +313,7 @@ async function startWaitingApi(onWait: (server: ApiServer) => void): Promise<Api
     if (delayMs === 100) onWait(server)
     return systemClock.after(delayMs, action)
   }
-  const membership = { leave: async () => {}, recover: async () => '' }
+  const membership = { leave: async () => {}, recover: async () => '', takeOver: async () => {} }
   const server = await startApi({ membership, clock: { ...systemClock, after } })
   return server
 }
@@ -425,7 +426,7 @@ test('a worker serves the system endpoints, and names the managers for all other
   }
   assert.equal((await server.call('POST', '/services/create', webSpec)).status, 503)
   const forced = await server.call('POST', '/swarm/init', { ForceNewCluster: true })
-  assert.match(errorTextOf(forced.json), /swarm leave --force.*swarm init.*cluster recover/)
+  assert.match(errorTextOf(forced.json), /lost for good.*cluster recover/)
 })
 
 test('rejects a peer that is not in the catalog', async () => {

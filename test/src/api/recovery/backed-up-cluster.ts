@@ -31,7 +31,11 @@ function fakeRestic(
     if (Password === repositoryPassword(password, Repository)) return snapshots
     throw new MeshError({ code: 'backup/wrong-password' })
   }
-  const readFile = async (id: string) => (await list()).find((it) => it.id.startsWith(id))?.content
+  const readFile = async (id: string) => {
+    const content = (await list()).find((it) => it.id.startsWith(id))?.content
+    if (content !== undefined) return content
+    throw new MeshError({ code: 'backup/failed', reason: 'ciphertext verification failed' })
+  }
   const copyFile = async (id: string, _file: string, to: Writable) =>
     void to.write(await readFile(id))
   const snapshots: Restic['snapshots'] = async (query) => {

@@ -10,6 +10,7 @@ import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
 import { mountRepositoryName, volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { deleteChange } from '#model/catalog-object.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
 import { presetLabelsOf } from '#model/cluster/node-preset.ts'
 import { nodeById } from '#model/node.ts'
 import type { RecoveryPlan } from '#model/responses/recovery.ts'
@@ -168,6 +169,25 @@ test('a copy on a worker that cannot prove it is neither taken nor replaced by t
   assert.match(err, /volume restore data --from spare/)
   const [{ Epoch, Transfer } = assert.fail()] = cluster.volumes()
   assert.deepEqual([code, Epoch, Transfer], [1, 1, undefined])
+})
+
+test('a recovery passes over a newer state whose data is damaged, and says so', async () => {
+  await using cluster = await loseCluster()
+  cluster.targets.get(`${Address}/cluster`)?.push(snapshotOf('b', 0.5))
+  const { json } = await cluster.recover({ Address, Password: password })
+  const { Snapshot, Warnings = [] } = json as RecoveryPlan
+  assert.equal(Snapshot, 'aaaaaaaa')
+  assert.match(Warnings.join(), /may be newer cannot be read.*ciphertext/)
+  assert.equal((await cluster.recover({ ...request, Confirmed: 'bbbbbbbb' })).status, 400)
+})
+
+test('a recovery signs that it has taken over, and a drill does not', async () => {
+  await using cluster = await loseCluster()
+  const statement = () => clusterOf(cluster.catalog())?.body.Succession
+  assert.equal((await cluster.recover({ ...request, IsDrill: true })).status, 200)
+  assert.equal(statement(), undefined)
+  await cluster.recover(request)
+  assert.partialDeepStrictEqual(statement(), { formerClusterId: 'lost', manager: 'n2' })
 })
 
 test('a volume without a backup keeps waiting, and the command fails', async () => {

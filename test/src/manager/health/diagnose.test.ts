@@ -791,7 +791,7 @@ test('a worker that reaches no manager names the way to a new cluster, and no `n
     reportOf({ ...worker, isBlocked: (_, to) => to !== reached })
       .Findings.map(({ Remedy }) => Remedy)
       .join()
-  assert.match(remediesOf('none'), /swarm leave --force.*swarm init.*cluster recover/)
+  assert.match(remediesOf('none'), /lost for good.*cluster recover/)
   assert.doesNotMatch(remediesOf('none'), /node rm|on a manager/)
   assert.doesNotMatch(remediesOf('n1'), /swarm leave/)
 })

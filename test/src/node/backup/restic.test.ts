@@ -270,7 +270,8 @@ test('a snapshot that is skipped during an outage of the server is not reported 
 })
 
 test('restic 0.20 lists the snapshots beside a damaged one, and none for an id that is gone', async (t) => {
-  const [damaged, sound] = ['a'.repeat(64), 'c'.repeat(64)]
+  const damaged = 'a'.repeat(64)
+  const sound = 'c'.repeat(64)
   const list = JSON.stringify([{ id: sound, time: '2020-01-01T00:00:00Z', paths: [] }])
   const script = `case "$*" in
     *'list snapshots'*) echo ${damaged}; echo ${sound} ;;

@@ -23,6 +23,7 @@ test('a store waits for a promotion that arrives late, and refuses a worker even
     },
   }
   using _ = new BackupStore({
+    node: mesh,
     streams,
     view: () => mesh.view(),
     watchView: (listener) => mesh.watchCatalog(listener),
