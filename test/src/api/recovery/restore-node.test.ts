@@ -22,12 +22,12 @@ async function startWithLostNode() {
   async function addService(
     Name: string,
     sources: string[],
-    { Replicas = 1, hasBackups = true } = {},
+    { Replicas = 1, hasBackups = true, stack = 'app' } = {},
   ) {
     const Mounts = sources.map((Source, at) => ({ Type: 'volume', Source, Target: `/${at}` }))
     await cluster.api.call('POST', '/services/create', {
       Name,
-      Labels: { [namespaceLabel]: 'app' },
+      Labels: { [namespaceLabel]: stack },
       TaskTemplate: { ContainerSpec: { Image: Name, Mounts } },
       Mode: { Replicated: { Replicas } },
     })
@@ -114,16 +114,18 @@ test('a volume that fails does not stop the others, and the repeated command res
   assert.deepEqual([again.code, cluster.namesOn(1)], [0, []])
 })
 
-test('the volumes of a lost node are spread over the other nodes', async () => {
+test('the stacks of a lost node are spread over the other nodes, each as a whole', async () => {
   await using cluster = await startWithLostNode()
   await cluster.addService('db', ['rows'])
   await cluster.addService('web', ['files'])
+  await cluster.addService('wiki', ['pages'], { stack: 'wiki' })
   const { mesh } = cluster.api
   for (const { id, serviceId } of tasksOf(mesh.view().catalog)) {
     mesh.putTask(id, serviceId, { NodeID: cluster.node(1) })
   }
   await cluster.restore('node/n2 --yes')
-  assert.deepEqual([cluster.namesOn(0).length, cluster.namesOn(2).length], [1, 1])
+  const homes = [0, 2].map((at) => cluster.namesOn(at).toSorted().join())
+  assert.deepEqual(homes.toSorted(), ['files,rows', 'pages'])
 })
 
 test('a node that is up, an unknown node and the flags of one volume are refused', async () => {
