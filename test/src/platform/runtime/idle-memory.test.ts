@@ -58,3 +58,26 @@ test('an idle heap is collected after the start and after growth, and a large on
   residentBytes *= 2
   assert.equal(countAfter(10, 10), 4, 'a request counts once')
 })
+
+const collectionAfter = (usedMs: number, servesClients: boolean): string[] => {
+  const clock = new FakeClock()
+  const collections: string[] = []
+  let cpuMs = 0
+  const thread = {
+    cpuMs: () => cpuMs,
+    heapBytes: () => 1,
+    residentBytes: () => 2 ** 25,
+    collect: () => collections.push('pause'),
+    startCollection: () => collections.push('steps'),
+  }
+  releaseMemoryWhenIdle(clock, { thread, servesClients })
+  cpuMs = usedMs
+  clock.advance(10_000)
+  return collections
+}
+
+test('a thread that serves collects in steps while it has clients', () => {
+  assert.deepEqual(collectionAfter(30, true), ['steps'])
+  assert.deepEqual(collectionAfter(2, true), ['pause'])
+  assert.deepEqual(collectionAfter(30, false), ['pause'])
+})
