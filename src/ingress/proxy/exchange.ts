@@ -84,7 +84,7 @@ const collectedBodyPolicy: BufferingPolicy = {
  * obtains an upstream stream, forwards both bodies with back-pressure, retries where that is safe,
  * and otherwise sends a local reply. It does not parse or write any HTTP version.
  *
- * A downstream stream reuses its exchange for each request, so that a request does not allocate.
+ * A busy connection reuses its exchanges, so that a request does not allocate.
  */
 export class Exchange
   implements AssetRepeatHandler, ConnectorHandler<UpstreamStream>, EdgeFilterHandler
@@ -435,7 +435,7 @@ export class Exchange
     this.#attempt.send(stream, this.#bufferResponse(stream, this.#repeat ?? this))
     if (this.#connector.limitPermit !== null && !this.#isSent) this.#watchUpload()
     this.#upload?.sendTo(stream)
-    for (const chunk of this.#request.retryBuffer.chunks) stream.sendSaved(chunk)
+    this.#request.retryBuffer.sendTo(stream)
     // This forwards buffered body data together with the head. It may also end the request.
     this.#downstream.resume()
     if (this.#attempt.stream === stream && !stream.flush()) this.#pauseRequest()

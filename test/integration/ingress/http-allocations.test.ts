@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, type ServerHttp2Stream } from 'node:http2'
 import { test } from 'node:test'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { allocatedBytesPerRequest } from '#test/src/ingress/request-allocations.ts'
+import {
+  allocatedBytesOf,
+  allocatedBytesPerRequest,
+} from '#test/src/ingress/request-allocations.ts'
+import { Http2Fixture } from '#test/src/ingress/http/h2/h2-fixture.ts'
 import { httpRoute } from '#test/src/ingress/router/edge-table.ts'
 import { get, ok } from '#test/src/ingress/http/raw-task.ts'
 import { TestHttpListener } from '#test/src/ingress/http/test-listener.ts'
@@ -46,4 +52,28 @@ test('allocates almost nothing for an edge route with a headers middleware', asy
   proxy.close()
   assert.ok(Number(statusClasses[2]) >= 4000)
   assert.ok(minBytes <= maxBytes, `${Math.round(minBytes)} bytes a request`)
+})
+
+test('a gRPC call allocates no stream, no copy of its message and no trailers', async (t) => {
+  const fixture = await Http2Fixture.open(t)
+  const message = Buffer.alloc(105)
+  const task = createServer().on('stream', (stream: ServerHttp2Stream) => {
+    stream.once('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' }))
+    stream.respond({ 'content-type': 'application/grpc' }, { waitForTrailers: true })
+    stream.resume().once('end', () => stream.end(message))
+  })
+  fixture.route({ a: await fixture.listen(task) }, { scheme: 'h2c' })
+  const session = fixture.connect()
+  const fields = { ':method': 'POST', 'content-type': 'application/grpc', te: 'trailers' }
+  const call = async (times: number): Promise<void> => {
+    for (let sent = 0; sent < times; sent++) {
+      await once(session.request(fields).end(message).resume(), 'trailers')
+    }
+  }
+
+  // The maps of open streams allocate as they turn over, for every HTTP/2 request.
+  const maxCallBytes = 400
+  const minBytes = await allocatedBytesOf(Array(32).fill(call), maxCallBytes)
+  t.diagnostic(`${Math.round(minBytes)} bytes a call`)
+  assert.ok(minBytes <= maxCallBytes, `${Math.round(minBytes)} bytes a call`)
 })

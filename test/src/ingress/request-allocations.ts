@@ -8,15 +8,24 @@ const requestsPerRound = 4000
  * Measures the heap bytes that code under `src/` allocates for one request. It returns the minimum
  * of several rounds, and stops early once that is at most `targetBytes`.
  */
-export async function allocatedBytesPerRequest(
+export function allocatedBytesPerRequest(
   clients: readonly Socket[],
   request: string,
   targetBytes: number,
 ): Promise<number> {
+  const senders = clients.map(
+    (socket) => (times: number) => sendSequentially(socket, request, times),
+  )
+  return allocatedBytesOf(senders, targetBytes)
+}
+
+/** The same for any kind of client. Each sender sends the given number of requests, one at a time. */
+export async function allocatedBytesOf(
+  senders: readonly ((times: number) => Promise<void>)[],
+  targetBytes: number,
+): Promise<number> {
   const runRound = async (): Promise<void> => {
-    await Promise.all(
-      clients.map((socket) => sendSequentially(socket, request, requestsPerRound / clients.length)),
-    )
+    await Promise.all(senders.map((send) => send(requestsPerRound / senders.length)))
   }
   let minBytes = Number.POSITIVE_INFINITY
   // Code that V8 has not optimised yet allocates more, so repeat until it has warmed up.

@@ -76,7 +76,7 @@ const lingerMs = 1000
 const requestParser = new RequestParser()
 const replyParser = new ResponseParser()
 
-/** One request of an HTTP/2 client. Its connection reuses it, together with its `Exchange`. */
+/** One request of an HTTP/2 client. A busy connection reuses it, together with its `Exchange`. */
 export class Http2DownstreamStream extends Http2Stream implements DownstreamStream {
   readonly connection = this
   readonly peer: DownstreamPeer

@@ -23,6 +23,8 @@ const absent = -1
 const forbiddenInTrailers = [fieldKind.contentLength, fieldKind.host, fieldKind.connectionSpecific]
 
 const head = { bytes: new Uint8Array(maxListBytes + 256), length: 0 }
+/** The last trailer section. Most gRPC calls end with the same one, and so share it. */
+let lastTrailers = new Uint8Array(0)
 /** By kind: the index of the last such field in the list that was scanned last, or `absent`. */
 const indexByKind = new Int32Array(fieldKind.invalid)
 const indexOf = (kind: number): number => indexByKind[kind] ?? absent
@@ -80,9 +82,9 @@ export function decodeResponseHead(fields: DecodedFields, endsStream: boolean): 
 }
 
 /**
- * Returns a new HTTP/1.1 trailer section, or null if the trailers are malformed. As with HTTP/1.1,
- * fields that the proxy interprets are dropped, and those that determine framing or routing are
- * invalid in a request.
+ * Returns an HTTP/1.1 trailer section, which stays valid and must not be changed, or null if the
+ * trailers are malformed. As with HTTP/1.1, fields that the proxy interprets are dropped, and those
+ * that determine framing or routing are invalid in a request.
  */
 export function decodeTrailers(fields: DecodedFields, strictness: Strictness): Uint8Array | null {
   if (fields.isTooLarge || scan(fields) !== 0) return null
@@ -96,7 +98,14 @@ export function decodeTrailers(fields: DecodedFields, strictness: Strictness): U
     capitaliseName(head.bytes, from, from + fields.valueFrom(index) - 2 - fields.lineFrom(index))
   }
   put(literals.endOfLine)
-  return head.bytes.slice(0, head.length)
+  if (!headEquals(lastTrailers)) lastTrailers = head.bytes.slice(0, head.length)
+  return lastTrailers
+}
+
+function headEquals(bytes: Uint8Array): boolean {
+  if (bytes.length !== head.length) return false
+  for (let at = 0; at < bytes.length; at++) if (bytes[at] !== head.bytes[at]) return false
+  return true
 }
 
 /** Fills `indexByKind`. Returns the number of pseudo-headers, or -1 if the list is malformed. */

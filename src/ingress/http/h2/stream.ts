@@ -19,6 +19,7 @@ export abstract class Http2Stream implements SessionStream {
   id = 0
   /** The stream is in its session's table. Received data may still be waiting after that. */
   isOpen = false
+  isDeliveryDue = false
   /** END_STREAM was received, or was sent. */
   protected isRemoteEnded = false
   protected isLocalEnded = false

@@ -1,4 +1,7 @@
+import { Fifo } from '#mesh/base/fifo.ts'
 import type { ByteStream } from '#platform/io/byte-stream.ts'
+import type { Slab } from '#platform/io/loop.ts'
+import { ObjectPool } from '#platform/io/object-pool.ts'
 import type { HttpContext } from '../../proxy/http-context.ts'
 import type { ConnectionOwner, SharedConnection, UpstreamStream } from '../message/streams.ts'
 import { clientPreface, errorCodes, settingIds } from './frame.ts'
@@ -27,6 +30,7 @@ const maxStreamId = 2 ** 30
  * would otherwise let one client end the requests of all others.
  */
 const maxCancelledStreams = 100
+const maxFreeStreams = 64
 
 /** The HTTP/2 client codec for one connection to a task. The requests of all clients share it. */
 export class Http2UpstreamConnection
@@ -34,6 +38,15 @@ export class Http2UpstreamConnection
   implements UpstreamSession, SharedConnection
 {
   readonly #pool: ConnectionOwner
+  readonly #freeStreams: ObjectPool<Http2UpstreamStream> = new ObjectPool(
+    () => new Http2UpstreamStream(this, this.#pool),
+    maxFreeStreams,
+  )
+  /**
+   * The streams that become free at the next read. A stream ends within one of its own calls, and the
+   * client's next request may begin before that call returns.
+   */
+  readonly #endedStreams = new Fifo<Http2UpstreamStream>()
   /** It takes no new stream, and closes after the last one. */
   #isDraining = false
   #cancelledStreams = 0
@@ -63,7 +76,7 @@ export class Http2UpstreamConnection
   }
 
   openStream(): UpstreamStream {
-    return new Http2UpstreamStream(this, this.#pool, this.lastStreamId > 0)
+    return this.#freeStreams.acquire().begin(this.lastStreamId > 0)
   }
 
   drain(): void {
@@ -86,6 +99,11 @@ export class Http2UpstreamConnection
 
   // Called by the task's byte stream.
 
+  override onReceive(stream: ByteStream, slab: Slab, offset: number, length: number): void {
+    while (this.#endedStreams.length > 0) this.#freeStreams.release(this.#endedStreams.shift())
+    super.onReceive(stream, slab, offset, length)
+  }
+
   onEnd(): void {
     if (!this.isClosed) this.#shutdown()
   }
@@ -100,6 +118,10 @@ export class Http2UpstreamConnection
     this.lastStreamId += this.lastStreamId === 0 ? 1 : 2
     this.#isDraining ||= this.lastStreamId > maxStreamId
     return this.lastStreamId
+  }
+
+  recycle(stream: Http2UpstreamStream): void {
+    if (this.#endedStreams.length < maxFreeStreams) this.#endedStreams.push(stream)
   }
 
   override sendReset(streamId: number, errorCode: number): void {

@@ -23,6 +23,8 @@ import { Http2Stream } from './stream.ts'
 export interface UpstreamSession extends Http2Session {
   /** Returns the id for a stream whose HEADERS frame is written next. */
   nextStreamId(): number
+  /** Takes back a stream that has ended normally, so that it can carry another request. */
+  recycle(stream: Http2UpstreamStream): void
 }
 
 /**
@@ -33,12 +35,12 @@ const parser = new ResponseParser()
 
 /**
  * One request to a task over HTTP/2. Like an HTTP/1.1 connection it takes the request in HTTP/1.1
- * form, so that the exchange encodes and retries requests in one way.
+ * form, so that the exchange encodes and retries requests in one way. Its connection reuses it.
  */
 export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   readonly isMultiplexed = true
-  readonly isReused: boolean
-  /** Always false: the connection is reused, but a stream never is. */
+  isReused = false
+  /** Always false: the pool keeps the connection, and not its streams. */
   readonly isReusable = false
   readonly keepAliveSeconds = null
   readonly idleSinceMs = 0
@@ -53,11 +55,19 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   #isHeadRequest = false
   #isInBody = false
 
-  constructor(client: UpstreamSession, idleHandler: IdleStreamHandler, isReused: boolean) {
+  constructor(client: UpstreamSession, idleHandler: IdleStreamHandler) {
     super(client)
     this.#client = client
     this.#idleHandler = idleHandler
+  }
+
+  /** Prepares it for a request. `isReused` says whether its connection has carried one before. */
+  begin(isReused: boolean): this {
     this.isReused = isReused
+    this.hasResponseBegun = false
+    this.protocolError = ''
+    this.#isInBody = false
+    return this
   }
 
   // Called by the exchange.
@@ -104,8 +114,10 @@ export class Http2UpstreamStream extends Http2Stream implements UpstreamStream {
   }
 
   close(): void {
+    const isComplete = this.#handler !== null && this.isLocalEnded && this.isRemoteEnded
     this.reset()
     this.#idleHandler.onIdleClosed(this)
+    if (isComplete) this.#client.recycle(this)
   }
 
   reset(): void {
