@@ -59,7 +59,7 @@ export function systemAliasHost(): AliasHost {
     takeAddresses,
 
     async setRules(addresses, edge) {
-      await firewall.verify()
+      firewall.verify()
       await firewall.apply(aliasRules(addresses, edge))
 
       const wanted = new Set(internalAddressesOf(edge))

@@ -1,3 +1,5 @@
+import { orNull } from '#mesh/base/mesh-error.ts'
+import { countRules } from '#platform/kernel/nftables.ts'
 import type { RunCommand } from './host-command.ts'
 import { nftScript, sampleChains, type Ruleset } from './nft-script.ts'
 
@@ -36,17 +38,12 @@ export class Firewall {
    *
    * @returns Whether they are intact.
    */
-  async verify(): Promise<boolean> {
-    // One run for each: in a script, nft 1.0.6 finds only the table of the last `list chain`.
-    // See `test/findings/nft-list-chain-script.sh`.
-    for (const { chain, ruleCount } of sampleChains(this.#applied)) {
-      const { output } = await this.#run('nft', ['--handle', '--terse', `list chain ${chain}`])
-      // Tables and chains have a handle too, which follows an opening brace.
-      if (output.match(/[^{] # handle \d+$/gm)?.length === ruleCount) continue
-      this.#applied = {}
-      return false
-    }
-    return true
+  verify(): boolean {
+    const isIntact = sampleChains(this.#applied).every(
+      ({ table, chain, ruleCount }) => orNull(() => countRules(table, chain)) === ruleCount,
+    )
+    if (!isIntact) this.#applied = {}
+    return isIntact
   }
 
   /**

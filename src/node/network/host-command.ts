@@ -22,10 +22,10 @@ const timeoutMs = 30_000
 const maxOutputLength = 16 * 1024 * 1024
 const maxErrorLength = 300
 /**
- * The longest nft script that is passed as an argument. It is well below the kernel's
- * `MAX_ARG_STRLEN`.
+ * The longest nft script that is passed as an argument. That needs three programs less than a pipe.
+ * It is well below the kernel's `MAX_ARG_STRLEN`.
  */
-const maxArgumentLength = 16_384
+const maxArgumentLength = 64 * 1024
 
 /**
  * Wraps a command in a shell that feeds its standard input through a pipe. Node gives a child a
@@ -41,16 +41,10 @@ const behindPipe = (command: readonly string[]): string[] => [
   ...command,
 ]
 
-/**
- * Whether an nft script is short and changes only elements, as at each start and stop of a task. It
- * is then passed as an argument, which needs three programs less than a pipe.
- */
-const fitsArgument = (script: string): boolean =>
-  script.length < maxArgumentLength && /^(?:(?:add|delete) element .*\n)+$/.test(script)
-
 /** The `RunCommand` of this machine. A program is killed after 30 s. */
 export const runCommand: RunCommand = async (program, args, input) => {
-  if (program === 'nft' && input && fitsArgument(input)) return runCommand(program, [input])
+  const fitsArgument = program === 'nft' && input && input.length < maxArgumentLength
+  if (fitsArgument) return runCommand(program, [input])
   const command = [program, ...args]
   const [file = '', ...rest] = program === 'nft' && input ? behindPipe(command) : command
   let output = ''

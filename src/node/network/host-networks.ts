@@ -42,7 +42,7 @@ import {
   localSubnetsOf,
   lockOverlays,
 } from './host-support.ts'
-import type { TapOwner } from './link-plan.ts'
+import type { WantedLinks } from './link-plan.ts'
 import { deleteStrayBridges, hasDevice, syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults, networkErrorOf } from './host-faults.ts'
 import { LostPeers } from './lost-peers.ts'
@@ -59,7 +59,7 @@ export interface HostNetworksDeps extends DriverDeps, VethBindingsDeps {
    * The user of the ingress process, which owns the TAP devices. Absent or null if the ingress is
    * root.
    */
-  readonly ingressUser?: TapOwner | null
+  readonly ingressUser?: { readonly uid: number } | null
   readonly run: RunCommand
   readonly calls?: CallRecorder
   /** Receives the result of every check of the machine. */
@@ -83,7 +83,7 @@ const minPassIntervalMs = 100
  * the engine's bridge networks, for rules and devices, and for the `ReturnPath`. None changes
  * anything before the first table, and what they set up outlives the daemon.
  *
- * A check compares everything with the host, which takes about eight programs. It follows the events
+ * A check compares everything with the host, which takes about three programs. It follows the events
  * of the kernel and the engine, and is repeated while a step fails.
  */
 export class HostNetworks implements Disposable {
@@ -119,7 +119,7 @@ export class HostNetworks implements Disposable {
   #kernelError: string | null = null
   #missingBridges: readonly string[] = []
   /** What the links were last set up for; null if that is unknown. */
-  #linksKey: string | null = null
+  #links: { readonly key: string; readonly networks: readonly WantedLinks[] } | null = null
   #hadNetworks = false
   #status: NetworkStatus = {}
   /** Whether the cluster publishes any port. Null before the first route table. */
@@ -545,7 +545,7 @@ export class HostNetworks implements Disposable {
     let reason: string | null = null
     const onError = (error: unknown): void => void (reason = describeFault(error))
     await this.#syncLinks(networks, existing, isDue).catch(onError)
-    if (isDue) await this.#verifyRules().catch(onError)
+    if (isDue) this.#verifyRules()
     await this.#syncRules(table, networks, isCheck).catch(onError)
 
     if (reason !== null && reason !== this.#kernelError) {
@@ -581,21 +581,17 @@ export class HostNetworks implements Disposable {
     const overlayIds = existing.flatMap(({ id, overlay }) => (overlay ? id : []))
     const key = JSON.stringify([wanted, overlayIds, taskBridges])
     const isCheck = isDue && wanted.length + taskBridges.length > 0
-    if (key === this.#linksKey && !isCheck) return
+    if (key === this.#links?.key && !isCheck) return
 
-    this.#linksKey = null
-    this.#missingBridges = await syncLinks(
-      wanted,
-      run,
-      ingressUser ?? { uid: 0, name: 'root' },
-      taskBridges,
-      isCheck,
-    )
-    if (this.#missingBridges.length === 0) this.#linksKey = key
+    const previous = this.#links?.networks ?? null
+    const options = { ownerUid: ingressUser?.uid ?? 0, taskBridges, isCheck, previous }
+    this.#links = null
+    this.#missingBridges = await syncLinks(wanted, run, options)
+    if (this.#missingBridges.length === 0) this.#links = { key, networks: wanted }
   }
 
-  async #verifyRules(): Promise<void> {
-    if (await this.#firewall.verify()) return
+  #verifyRules(): void {
+    if (this.#firewall.verify()) return
     const message = 'another program changed the nftables rules of overlay networks; restoring them'
     this.#deps.log.warn({}, message)
   }

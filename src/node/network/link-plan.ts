@@ -1,34 +1,10 @@
 // The `ip` commands that complete the engine's bridges: MAC address and TAP device. Pure.
 import { bridgeDevice, bridgeMac, tapDevice } from '#model/network.ts'
-
-/** The fields of `ip -json -details address show` that the plans read. */
-export interface HostLink {
-  readonly ifname: string
-  readonly address?: string
-  readonly master?: string
-  readonly ifalias?: string
-  readonly flags: readonly string[]
-  readonly addr_info?: readonly { readonly local?: string }[]
-  readonly linkinfo?: {
-    /** The owner of a TAP device, by name if it has an account. */
-    readonly info_data?: { readonly user?: string | number }
-    readonly info_slave_data?: { readonly hairpin?: boolean }
-  }
-}
-
-/** The user of the ingress process. */
-export interface TapOwner {
-  readonly uid: number
-  /** The user's name, or null if the id has no account. */
-  readonly name: string | null
-}
+import type { HostLink } from '#platform/kernel/interfaces.ts'
 
 /** Lists the TAP devices that have another owner or none, as after a change of the ingress's user. */
-export const tapsOfOthers = (links: readonly HostLink[], { uid, name }: TapOwner): string[] =>
-  links.flatMap(({ ifname, linkinfo }) => {
-    const user = linkinfo?.info_data?.user
-    return isTapDevice(ifname) && user !== uid && user !== name ? ifname : []
-  })
+export const tapsOfOthers = (links: readonly HostLink[], uid: number): string[] =>
+  links.flatMap(({ name, owner }) => (isTapDevice(name) && owner !== uid ? name : []))
 
 /** A network whose bridge the engine has created. */
 export interface WantedLinks {
@@ -59,27 +35,27 @@ export function planLinks(
   tapOwner = 0,
   taskBridges: readonly TaskBridgeLink[] = [],
 ): string[] {
-  const byName = new Map(links.map((link) => [link.ifname, link]))
+  const byName = new Map(links.map((link) => [link.name, link]))
 
   // Delete the TAP devices and the restored bridges that are no longer needed.
   const taps = new Set(networks.map(({ id }) => tapDevice(id)))
   const commands = links
-    .filter(({ ifname }) => isTapDevice(ifname) && !taps.has(ifname))
-    .map(({ ifname }) => `link delete ${ifname}`)
+    .filter(({ name }) => isTapDevice(name) && !taps.has(name))
+    .map(({ name }) => `link delete ${name}`)
   const bridges = new Set([
     ...networks.map(({ id }) => bridgeDevice(id)),
     ...taskBridges.map(({ device }) => device),
   ])
-  for (const { ifname, ifalias } of links) {
-    if (ifalias !== restoredAlias || bridges.has(ifname)) continue
-    if (!hasContainers(ifname, links)) commands.push(`link delete ${ifname}`)
+  for (const { name, alias } of links) {
+    if (alias !== restoredAlias || bridges.has(name)) continue
+    if (!hasContainers(name, links)) commands.push(`link delete ${name}`)
   }
 
   // Complete the bridge of each network, and restore it if it was deleted.
   for (const { id } of networks) {
     const bridge = bridgeDevice(id)
     const tap = tapDevice(id)
-    const detached = links.filter(({ master, ifalias }) => !master && ifalias === bridge)
+    const detached = links.filter(({ master, alias }) => !master && alias === bridge)
     // Without containers, the engine may be removing the network.
     if (!byName.has(bridge) && detached.length === 0) continue
     if (!byName.has(bridge)) {
@@ -89,10 +65,10 @@ export function planLinks(
       )
     }
 
-    const ports = links.filter(({ ifname, master }) => master === bridge && ifname !== tap)
+    const ports = links.filter(({ name, master }) => master === bridge && name !== tap)
     commands.push(
       ...deviceCommands(id, byName, tapOwner),
-      ...detached.map(({ ifname }) => `link set ${ifname} master ${bridge}`),
+      ...detached.map(({ name }) => `link set ${name} master ${bridge}`),
       ...[...ports, ...detached].flatMap((port) => portCommands(port, bridge)),
     )
   }
@@ -108,11 +84,9 @@ function taskBridgeCommands(
   { device, gateway, prefixLength }: TaskBridgeLink,
   links: readonly HostLink[],
 ): string[] {
-  const bridge = links.find(({ ifname }) => ifname === device)
-  const detached = links.filter(
-    ({ master, ifalias }) => !master && ifalias?.startsWith(`${device}/`),
-  )
-  const mac = bridge?.address ?? detached[0]?.ifalias?.slice(device.length + 1)
+  const bridge = links.find(({ name }) => name === device)
+  const detached = links.filter(({ master, alias }) => !master && alias?.startsWith(`${device}/`))
+  const mac = bridge?.mac ?? detached[0]?.alias?.slice(device.length + 1)
   // Without containers, the network is removed, and created again for the next task.
   if (mac === undefined) return []
 
@@ -127,29 +101,27 @@ function taskBridgeCommands(
   const ports = links.filter(({ master }) => master === device)
   // The engine may still be setting up a bridge without ports.
   if (ports.length + detached.length === 0) return []
-  if (bridge?.addr_info?.some(({ local }) => local === gateway) !== true) {
+  if (bridge?.addresses.includes(gateway) !== true) {
     commands.push(`address add ${gateway}/${prefixLength} broadcast + dev ${device}`)
   }
-  if (bridge?.flags.includes('UP') !== true) commands.push(`link set ${device} up`)
+  if (bridge?.isUp !== true) commands.push(`link set ${device} up`)
 
-  const alias = `${device}/${mac}`
+  const portAlias = `${device}/${mac}`
   return [
     ...commands,
-    ...detached.map(({ ifname }) => `link set ${ifname} master ${device}`),
-    ...ports.flatMap(({ ifname, ifalias }) =>
-      ifalias === alias ? [] : `link set ${ifname} alias ${alias}`,
+    ...detached.map(({ name }) => `link set ${name} master ${device}`),
+    ...ports.flatMap(({ name, alias }) =>
+      alias === portAlias ? [] : `link set ${name} alias ${portAlias}`,
     ),
   ]
 }
 
-function portCommands({ ifname, ifalias, linkinfo }: HostLink, bridge: string): string[] {
+function portCommands({ name, alias, isHairpin }: HostLink, bridge: string): string[] {
   const commands: string[] = []
   // With br_netfilter, a task's packet to its own VIP is bridged back to the port it came from.
-  if (linkinfo?.info_slave_data?.hairpin !== true) {
-    commands.push(`link set ${ifname} type bridge_slave hairpin on`)
-  }
+  if (!isHairpin) commands.push(`link set ${name} type bridge_slave hairpin on`)
   // If the bridge is deleted, nothing else shows which one the container was on.
-  if (ifalias === undefined) commands.push(`link set ${ifname} alias ${bridge}`)
+  if (alias === undefined) commands.push(`link set ${name} alias ${bridge}`)
   return commands
 }
 
@@ -162,14 +134,14 @@ function deviceCommands(
   const tap = tapDevice(id)
   const link = links.get(tap)
   const commands: string[] = []
-  if (links.get(bridge)?.address !== bridgeMac) {
+  if (links.get(bridge)?.mac !== bridgeMac) {
     commands.push(`link set ${bridge} address ${bridgeMac}`)
   }
   if (link === undefined) {
     // Without an owner, every user could attach to it.
     commands.push(`tuntap add dev ${tap} mode tap user ${tapOwner} multi_queue vnet_hdr`)
   }
-  if (link?.master !== bridge || !link.flags.includes('UP') || !link.flags.includes('NOARP')) {
+  if (link?.master !== bridge || !link.isUp || link.usesArp) {
     // Nothing answers ARP for a sleeping VIP; see `copyChain`.
     commands.push(`link set ${tap} master ${bridge} arp off up`)
   }
@@ -181,13 +153,13 @@ export function incompleteNetworks(
   networks: readonly WantedLinks[],
   links: readonly HostLink[],
 ): WantedLinks[] {
-  const byName = new Map(links.map((link) => [link.ifname, link]))
+  const byName = new Map(links.map((link) => [link.name, link]))
   return networks.filter(({ id }) => deviceCommands(id, byName, 0).length > 0)
 }
 
 /** Whether a bridge has a port other than its TAP device. */
 export const hasContainers = (bridge: string, links: readonly HostLink[]): boolean =>
-  links.some(({ master, ifname }) => master === bridge && !isTapDevice(ifname))
+  links.some(({ master, name }) => master === bridge && !isTapDevice(name))
 
 /** Whether an interface has the name that `bridgeDevice` gives to a network's. */
 export const isBridgeDevice = (name: string): boolean => /^mb-[a-z0-9]{12}$/.test(name)

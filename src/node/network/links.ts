@@ -1,7 +1,9 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
+import { orNull } from '#mesh/base/mesh-error.ts'
 import { ifExists } from '#mesh/storage/fs-disk.ts'
 import { bridgeDevice } from '#model/network.ts'
+import { listHostLinks } from '#platform/kernel/interfaces.ts'
 import { readProcFile } from '#platform/kernel/syscalls.ts'
 import { TapQueue } from '#platform/kernel/tap.ts'
 import type { RunCommand } from './host-command.ts'
@@ -12,12 +14,10 @@ import {
   planLinks,
   sysctlsOf,
   tapsOfOthers,
-  type HostLink,
-  type TapOwner,
   type TaskBridgeLink,
   type WantedLinks,
 } from './link-plan.ts'
-import { planRoutes, routeListing, type RoutingState } from './route-plan.ts'
+import { planRoutes, planVipRoutes, routeListing } from './route-plan.ts'
 
 /**
  * How often the `ip` commands are planned and run before a failure counts. A container's port can
@@ -25,31 +25,41 @@ import { planRoutes, routeListing, type RoutingState } from './route-plan.ts'
  */
 const maxAttempts = 3
 
+interface LinkOptions {
+  /** The uid of the ingress, which owns the TAP devices. */
+  readonly ownerUid: number
+  readonly taskBridges: readonly TaskBridgeLink[]
+  /** Reads the routes and sysctls of all networks. Otherwise it reads only those of new devices. */
+  readonly isCheck: boolean
+  /** The networks of the last call, if that has set up all of them. */
+  readonly previous: readonly WantedLinks[] | null
+}
+
 /**
  * Brings TAP devices, bridge settings, routes and policy rules in line with `networks`, and deletes the TAP
  * devices of other networks. It also restores `taskBridges`.
  *
- * @param isCheck - Reads the sysctls of all networks. Otherwise it reads only those of new devices.
  * @returns The ids of the networks whose bridge does not exist.
  * @throws Error with the message of `ip`.
  */
 export async function syncLinks(
   networks: readonly WantedLinks[],
   run: RunCommand,
-  owner: TapOwner,
-  taskBridges: readonly TaskBridgeLink[] = [],
-  isCheck = true,
+  { ownerUid, taskBridges, isCheck, previous }: LinkOptions,
 ): Promise<string[]> {
   for (let attempt = 1; ; attempt++) {
-    const state = await readState(run)
+    const links = listHostLinks()
     // After a failure, the ingress reports that it cannot open the device.
-    for (const tap of tapsOfOthers(state.links, owner)) TapQueue.setOwner(tap, owner.uid)
-    const commands = [
-      ...planLinks(networks, state.links, owner.uid, taskBridges),
-      ...planRoutes(networks, state),
-    ]
+    for (const tap of tapsOfOthers(links, ownerUid)) TapQueue.setOwner(tap, ownerUid)
 
-    const incomplete = incompleteNetworks(networks, state.links)
+    // Most calls follow a change of one service, and need no listing of the routes.
+    const incomplete = incompleteNetworks(networks, links)
+    const isKnown = previous !== null && !isCheck && attempt === 1 && incomplete.length === 0
+    const routes =
+      (isKnown ? planVipRoutes(networks, previous) : null) ??
+      planRoutes(networks, { links, listing: await listRoutes(run) })
+    const commands = [...planLinks(networks, links, ownerUid, taskBridges), ...routes]
+
     await setSysctls(isCheck ? networks : incomplete)
     const script = commands.map((command) => `${command}\n`).join('')
     const error = script === '' ? null : (await run('ip', ['-force', '-batch', '-'], script)).error
@@ -60,7 +70,7 @@ export async function syncLinks(
     // A new bridge needs its address, and that brings routes that the next plan deletes.
     const isComplete = error === null && !/^(?:address|link) add /m.test(script)
     if (isComplete || attempt === maxAttempts) {
-      const names = new Set(state.links.map(({ ifname }) => ifname))
+      const names = new Set(links.map(({ name }) => name))
       return networks.map(({ id }) => id).filter((id) => !names.has(bridgeDevice(id)))
     }
   }
@@ -76,25 +86,21 @@ export async function deleteStrayBridges(
   known: readonly (string | null)[],
   run: RunCommand,
   devices: readonly string[] = readdirSync('/proc/sys/net/ipv4/conf'),
+  readLinks = listHostLinks,
 ): Promise<void> {
   for (const name of devices.filter((it) => isBridgeDevice(it) && !known.includes(it))) {
-    const { output, error } = await run('ip', ['-json', 'link', 'show'])
-    const isUnused = error === null && !hasContainers(name, JSON.parse(output) as HostLink[])
-    if (isUnused) await run('ip', ['link', 'delete', name])
+    const links = orNull(readLinks)
+    if (links !== null && !hasContainers(name, links)) await run('ip', ['link', 'delete', name])
   }
 }
 
 /** Whether this network namespace has a device. `/sys` may show those of another one. */
 export const hasDevice = (name: string): boolean => existsSync(`/proc/sys/net/ipv4/conf/${name}`)
 
-async function readState(run: RunCommand): Promise<RoutingState> {
-  const [links, { output, error }] = await Promise.all([
-    run('ip', ['-json', '-details', 'address', 'show']),
-    run('ip', ['-4', '-batch', '-'], routeListing),
-  ])
-  if (links.error !== null) throw new Error(links.error)
+async function listRoutes(run: RunCommand): Promise<string> {
+  const { output, error } = await run('ip', ['-4', '-batch', '-'], routeListing)
   if (error !== null && !error.includes('table does not exist')) throw new Error(error)
-  return { links: JSON.parse(links.output) as HostLink[], listing: output }
+  return output
 }
 
 /**

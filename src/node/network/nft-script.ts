@@ -110,11 +110,13 @@ function changeTable(table: string, current: NftTable, next: NftTable): string[]
  * Picks one base chain of each table, which shows whether the table was flushed or deleted. Listing
  * whole tables would cost in proportion to the number of services.
  */
-export function sampleChains(ruleset: Ruleset): { chain: string; ruleCount: number }[] {
+export function sampleChains(
+  ruleset: Ruleset,
+): { table: string; chain: string; ruleCount: number }[] {
   return Object.entries(ruleset).flatMap(([table, content]) =>
     Object.entries(content?.chains ?? {})
       .filter(([, { hook, rules }]) => hook !== undefined && rules.length > 0)
-      .map(([name, { rules }]) => ({ chain: `${table} ${name}`, ruleCount: rules.length }))
+      .map(([chain, { rules }]) => ({ table, chain, ruleCount: rules.length }))
       .slice(0, 1),
   )
 }

@@ -99,7 +99,7 @@ export class ReturnPath {
       'add',
       routing.filter((entry) => !present.includes(entry)),
     )
-    await this.#firewall.verify()
+    this.#firewall.verify()
     await this.#firewall.apply({ [tableName]: this.#table })
   }
 

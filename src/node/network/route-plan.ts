@@ -4,8 +4,9 @@
 // where it would go without the overlay. A packet uses that table if it comes from the network's
 // bridge or from its gateway's address, or if nftables has marked it (ip-rule(8)).
 import { bridgeDevice, overlayRoutingTable, tapDevice } from '#model/network.ts'
+import type { HostLink } from '#platform/kernel/interfaces.ts'
 import { transparentMark } from '#wire/tables/route-table.ts'
-import type { HostLink, WantedLinks } from './link-plan.ts'
+import type { WantedLinks } from './link-plan.ts'
 
 /** The bit of the packet mark that selects the overlays' routing table. */
 export const overlayMark = '0x1000'
@@ -59,7 +60,7 @@ const ownTable = `table ${overlayRoutingTable}`
  * addresses. A bridge gets its address only after its routes and rules.
  */
 export function planRoutes(networks: readonly WantedLinks[], state: RoutingState): string[] {
-  const links = new Map(state.links.map((link) => [link.ifname, link]))
+  const links = new Map(state.links.map((link) => [link.name, link]))
   const bridged = networks.filter(({ id }) => links.has(bridgeDevice(id)))
 
   const lines = state.listing.split('\n')
@@ -75,7 +76,7 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
 
   const addresses = bridged.flatMap(({ id, subnet, gateway }) => {
     const bridge = bridgeDevice(id)
-    if (links.get(bridge)?.addr_info?.some(({ local }) => local === gateway)) return []
+    if (links.get(bridge)?.addresses.includes(gateway)) return []
     // Installers take the first global address outside `docker*`, `br-*` and `veth*` for the machine's.
     const address = subnet.replace(/.*\//, `${gateway}/`)
     return `address add ${address} dev ${bridge} scope link noprefixroute`
@@ -83,11 +84,11 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
 
   const devices = new Set(bridged.flatMap(({ id }) => [bridgeDevice(id), tapDevice(id)]))
   return [
-    ...missing(wantedRoutes, presentRoutes).map((it) => `route replace ${it} ${ownTable} ${kept}`),
+    ...missing(wantedRoutes, presentRoutes).map(addRoute),
     ...missing(wantedRules, presentRules).map((rule) => `rule add ${rule} ${kept}`),
     ...addresses,
     ...missing(presentRules, wantedRules).map((rule) => `rule delete ${rule}`),
-    ...missing(presentRoutes, wantedRoutes).map((route) => `route delete ${route} ${ownTable}`),
+    ...missing(presentRoutes, wantedRoutes).map(deleteRoute),
     // The kernel adds these with every address.
     ...lines.flatMap((line) => {
       const [route, device = ''] = /^broadcast \S+ dev (\S+)/.exec(line) ?? []
@@ -96,6 +97,26 @@ export function planRoutes(networks: readonly WantedLinks[], state: RoutingState
   ]
 }
 
+/**
+ * Returns the commands that lead from the routes of `previous` to those of `networks`, without a look
+ * at the kernel. Null if more than their VIPs differ.
+ */
+export function planVipRoutes(
+  networks: readonly WantedLinks[],
+  previous: readonly WantedLinks[],
+): string[] | null {
+  if (keyOf(networks) !== keyOf(previous)) return null
+
+  const wanted = new Set(networks.flatMap(routesFor))
+  const present = new Set(previous.flatMap(routesFor))
+  return [...missing(wanted, present).map(addRoute), ...missing(present, wanted).map(deleteRoute)]
+}
+
+const keyOf = (list: readonly WantedLinks[]): string =>
+  list.map(({ id, subnet, gateway }) => `${id} ${subnet} ${gateway}`).join()
+
+const addRoute = (route: string): string => `route replace ${route} ${ownTable} ${kept}`
+const deleteRoute = (route: string): string => `route delete ${route} ${ownTable}`
 const missing = (from: ReadonlySet<string>, other: ReadonlySet<string>): string[] => [
   ...from.difference(other),
 ]

@@ -5,6 +5,10 @@ import { eligibleBackends, type VirtualIp } from './overlay-rules.ts'
 
 /** The most conntrack deletions that may wait. Beyond this, flows are left to time out. */
 const maxQueued = 4096
+/** From this many deletions on, one listing first shows which of them would find a flow. */
+const minListedSelectors = 3
+/** A longer listing is not used. It may be incomplete, and parsing it would hold up the daemon. */
+const maxListingLength = 1024 * 1024
 
 /** The arguments of `conntrack -D` that select flows from a VIP to one backend, joined by spaces. */
 type Selector = string
@@ -67,16 +71,31 @@ export class StaleFlows {
     for (const each of selectors) if (this.#queue.size < maxQueued) this.#queue.add(each)
     if (this.#isDeleting) return
     this.#isDeleting = true
-    for (const selector of this.#queue) {
-      this.#queue.delete(selector)
-      if (this.#live.has(selector)) continue
-      const { error } = await this.#run('conntrack', ['-D', ...selector.split(' ')])
-      // conntrack also exits with 1 if nothing matched.
-      if (error !== null && !error.includes(' 0 flow entries')) {
-        this.#log.warn({ flows: selector, reason: error }, 'cannot delete the flows to a task')
+    while (this.#queue.size > 0) {
+      const batch = [...this.#queue]
+      this.#queue.clear()
+      for (const selector of await this.#withFlows(batch)) {
+        if (this.#live.has(selector)) continue
+        const { error } = await this.#run('conntrack', ['-D', ...selector.split(' ')])
+        // conntrack also exits with 1 if nothing matched.
+        if (error !== null && !error.includes(' 0 flow entries')) {
+          this.#log.warn({ flows: selector, reason: error }, 'cannot delete the flows to a task')
+        }
       }
     }
     this.#isDeleting = false
+  }
+
+  /** Leaves out selectors that match no flow, as most do when a stack is removed. */
+  async #withFlows(selectors: readonly Selector[]): Promise<readonly Selector[]> {
+    if (selectors.length < minListedSelectors) return selectors
+    const { output, error } = await this.#run('conntrack', ['-L'])
+    if (error !== null || output.length > maxListingLength) return selectors
+
+    // Unlike `parseFlows`, this also finds the flows without ports.
+    const flows = output.matchAll(/ dst=(\S+) .*?src=(\S+)/g)
+    const tracked = new Set(Array.from(flows, ([, vip = '', from = '']) => selectorOf(vip, from)))
+    return selectors.filter((selector) => tracked.has(selector.replace(/ -p .*/, '')))
   }
 }
 

@@ -24,6 +24,14 @@ const IFLA_ADDRESS = 1
 const IFLA_IFNAME = 3
 const IFLA_LINK = 5
 const IFLA_MASTER = 10
+const IFLA_LINKINFO = 18
+const IFLA_IFALIAS = 20
+const IFLA_INFO_KIND = 1
+const IFLA_INFO_DATA = 2
+const IFLA_INFO_SLAVE_KIND = 4
+const IFLA_INFO_SLAVE_DATA = 5
+const IFLA_TUN_OWNER = 1
+const IFLA_BRPORT_MODE = 4
 const IFA_ADDRESS = 1
 const IFA_LOCAL = 2
 const IFA_CACHEINFO = 6
@@ -46,6 +54,23 @@ export interface EthernetLink {
   /** The MAC address, such as `02:00:00:00:00:01`. */
   readonly mac: string
   readonly hasCarrier: boolean
+}
+
+/** An interface of any kind, with the settings of a bridge's port and of a TAP device. */
+export interface HostLink {
+  readonly name: string
+  readonly mac?: string | undefined
+  /** The name of its bridge, or of another master. */
+  readonly master?: string | undefined
+  readonly alias?: string | undefined
+  readonly isUp: boolean
+  readonly usesArp: boolean
+  /** Its IP addresses. */
+  readonly addresses: readonly string[]
+  /** The uid that owns a TAP device. */
+  readonly owner?: number | undefined
+  /** Whether its bridge may send a frame back through this port. */
+  readonly isHairpin: boolean
 }
 
 /** One address of an interface. */
@@ -86,7 +111,7 @@ function parseLink(payload: Buffer): { index: number; name: string; peer: number
   const attributes = payload.subarray(headerBytes.link)
   return {
     index: payload.readInt32LE(4),
-    name: findAttribute(attributes, IFLA_IFNAME)?.subarray(0, -1).toString() ?? '',
+    name: findText(attributes, IFLA_IFNAME) ?? '',
     peer: findAttribute(attributes, IFLA_LINK)?.readInt32LE() ?? 0,
   }
 }
@@ -129,15 +154,45 @@ export function listBridgePortsOf(pid: number, bridge: string): string[] {
   )
 }
 
-/** Lists the interfaces that belong to a bridge or to another master, with the name of that master. */
-export function listPorts(): { name: string; master: string }[] {
+/** Lists all interfaces. */
+export function listHostLinks(): HostLink[] {
   const links = requestRouting(RTM_GETLINK, 'dump', Buffer.alloc(headerBytes.link))
   const names = new Map(links.map(parseLink).map(({ index, name }) => [index, name]))
-  return links.flatMap((payload) => {
-    const master = names.get(masterOf(payload))
-    return master === undefined ? [] : { name: parseLink(payload).name, master }
+  const addresses = Map.groupBy(listAddresses(), ({ link }) => link)
+
+  return links.map((payload) => {
+    const { index, name } = parseLink(payload)
+    const flags = payload.readUInt32LE(8)
+    const attributes = payload.subarray(headerBytes.link)
+    const mac = findAttribute(attributes, IFLA_ADDRESS)
+
+    // The meaning of the nested attributes depends on the kind of the link, or of its master.
+    const info = findAttribute(attributes, IFLA_LINKINFO) ?? Buffer.alloc(0)
+    const isTap = findText(info, IFLA_INFO_KIND) === 'tun'
+    const isPort = findText(info, IFLA_INFO_SLAVE_KIND) === 'bridge'
+    const tap = isTap ? findAttribute(info, IFLA_INFO_DATA) : null
+    const port = isPort ? findAttribute(info, IFLA_INFO_SLAVE_DATA) : null
+    return {
+      name,
+      mac: mac === null ? undefined : formatMac(mac),
+      master: names.get(masterOf(payload)),
+      alias: findText(attributes, IFLA_IFALIAS),
+      isUp: (flags & IFF_UP) !== 0,
+      usesArp: (flags & IFF_NOARP) === 0,
+      addresses: addresses.get(index)?.map(({ address }) => address) ?? [],
+      owner: (tap && findAttribute(tap, IFLA_TUN_OWNER))?.readUInt32LE(),
+      isHairpin: (port && findAttribute(port, IFLA_BRPORT_MODE))?.[0] === 1,
+    }
   })
 }
+
+/** Lists the interfaces that belong to a bridge or to another master, with the name of that master. */
+export const listPorts = (): { name: string; master: string }[] =>
+  listHostLinks().flatMap(({ name, master }) => (master === undefined ? [] : { name, master }))
+
+/** Reads an attribute that holds a C string. */
+const findText = (attributes: Buffer, type: number): string | undefined =>
+  findAttribute(attributes, type)?.subarray(0, -1).toString()
 
 /** Reads the index of a link's master, which is 0 if it has none. */
 const masterOf = (payload: Buffer): number =>

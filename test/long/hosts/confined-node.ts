@@ -42,7 +42,8 @@ shell(`
   ip -n task address add 10.60.0.5/24 dev eth0; ip -n task link set eth0 up
   ip -n task route add default via ${network.gateway}
   ip tuntap add dev ${tap} mode tap user 0 multi_queue vnet_hdr`)
-await syncLinks([{ ...network, vips: [] }], runCommand, user)
+const linkOptions = { ownerUid: user.uid, taskBridges: [], isCheck: true, previous: null }
+await syncLinks([{ ...network, vips: [] }], runCommand, linkOptions)
 const rules = { self, networks: [network], members: [], nameServers: [] }
 await new Firewall(runCommand).apply(overlayRules(rules))
 await new ReturnPath(runCommand, isMarkPrivileged() ? user.uid : undefined).ensure()

@@ -15,7 +15,6 @@ import type { NetworkFailure } from '../engine-plan.ts'
 import type { PeerPorts } from '../guard-rules.ts'
 import { runCommand } from '../host-command.ts'
 import { HostNetworks } from '../host-networks.ts'
-import type { TapOwner } from '../link-plan.ts'
 import type { VethBindingsDeps } from '../veth-bindings.ts'
 import {
   drainTask,
@@ -31,7 +30,7 @@ export interface TaskNetworksDeps extends DriverDeps, VethBindingsDeps {
   readonly store: { readonly view: ClusterView }
   readonly config: PeerPorts
   readonly calls: CallRecorder
-  readonly ingressUser: TapOwner | null
+  readonly ingressUser: { readonly uid: number } | null
   readonly tables: {
     onNetworks(listener: (table: NetworkTable) => void): () => void
     onRoutes(listener: (table: RouteTable) => void): () => void

@@ -106,7 +106,7 @@ test('the firewall replaces its tables after a failed change and after a flush',
   assert.equal(await firewall.apply(rulesOf(endpoint(3, 'ready'))), true)
   assert.deepEqual(scripts.splice(0).slice(1), [replacement])
 
-  assert.equal(await firewall.verify(), false)
+  assert.equal(firewall.verify(), false)
   failures = 1
   await assert.rejects(firewall.apply(rulesOf()), /no such chain/)
   assert.deepEqual(scripts, [replacement])

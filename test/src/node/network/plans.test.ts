@@ -11,13 +11,9 @@ import {
 } from '#node/network/engine-plan.ts'
 import { planDnsAccess } from '#node/network/dns-access.ts'
 import { isEngineLocal, localSubnetsOf } from '#node/network/host-support.ts'
-import {
-  incompleteNetworks,
-  planLinks,
-  tapsOfOthers,
-  type HostLink,
-} from '#node/network/link-plan.ts'
-import { planRoutes } from '#node/network/route-plan.ts'
+import { incompleteNetworks, planLinks, tapsOfOthers } from '#node/network/link-plan.ts'
+import { planRoutes, planVipRoutes } from '#node/network/route-plan.ts'
+import type { HostLink } from '#platform/kernel/interfaces.ts'
 import type { OverlayNetwork } from '#wire/tables/network-table.ts'
 import { network, peer, self, table } from './test-network.ts'
 
@@ -68,7 +64,9 @@ test('a bridge keeps its isolation rules until the engine has removed it', () =>
   assert.deepEqual([only?.id, only?.isInternal, only?.services, others], ['old', true, [], []])
 })
 
-const link = (ifname: string, fields = {}): HostLink => ({ ifname, flags: ['UP'], ...fields })
+const link = (name: string, fields: Partial<HostLink> = {}): HostLink => {
+  return { name, isUp: true, usesArp: true, addresses: [], isHairpin: false, ...fields }
+}
 
 const wanted = [{ ...network(), vips: ['10.0.1.2'] }]
 
@@ -85,16 +83,13 @@ test('links are planned from what exists, and foreign devices are left alone', (
       `link set veth1 alias ${bridge}`,
     ],
   )
-  const complete = [
-    link(bridge, { address: bridgeMac }),
-    link(tap, { master: bridge, flags: ['UP', 'NOARP'] }),
-  ]
+  const complete = [link(bridge, { mac: bridgeMac }), link(tap, { master: bridge, usesArp: false })]
   assert.deepEqual(planLinks(wanted, complete), [])
 })
 
 test('a network is incomplete until its bridge and its TAP device are set up', () => {
-  const ownBridge = link(bridge, { address: bridgeMac })
-  const ownTap = link(tap, { master: bridge, flags: ['UP', 'NOARP'] })
+  const ownBridge = link(bridge, { mac: bridgeMac })
+  const ownTap = link(tap, { master: bridge, usesArp: false })
   for (const links of [[], [ownBridge], [link(bridge), ownTap], [ownBridge, link(tap)]]) {
     assert.deepEqual(incompleteNetworks(wanted, links), wanted)
   }
@@ -104,13 +99,13 @@ test('a network is incomplete until its bridge and its TAP device are set up', (
 
 test('a deleted bridge is restored only for its containers, and removed after them', () => {
   assert.deepEqual(planLinks(wanted, [link(tap), link('veth9')]), [])
-  const commands = planLinks(wanted, [link(tap), link('veth1', { ifalias: bridge }), link('veth9')])
+  const commands = planLinks(wanted, [link(tap), link('veth1', { alias: bridge }), link('veth9')])
   assert.equal(commands[0], `link add ${bridge} type bridge`)
   assert.deepEqual(
     commands.filter((command) => command.includes(' master ')),
     [`link set ${tap} master ${bridge} arp off up`, `link set veth1 master ${bridge}`],
   )
-  const restored = link(bridge, { ifalias: 'restored-by-meshd' })
+  const restored = link(bridge, { alias: 'restored-by-meshd' })
   assert.deepEqual(planLinks([], [restored, link('veth1', { master: bridge })]), [])
   assert.deepEqual(planLinks([], [restored]), [`link delete ${bridge}`])
   assert.deepEqual(planLinks([], [link(bridge)]), [])
@@ -127,7 +122,7 @@ const rulesAt = (preference: number): string[] =>
   selectors.map((selector) => `pref ${preference} ${selector} lookup 7947`)
 const lastRule = 'pref 32800 from all lookup 7947'
 const routed = {
-  links: [link(bridge, { addr_info: [{ local: '10.0.1.1' }] })],
+  links: [link(bridge, { addresses: ['10.0.1.1'] })],
   listing: [
     '0:\tfrom all lookup local',
     ...[...rulesAt(78), lastRule].map((rule) => rule.replace(/^pref (\d+) /, '$1:\t')),
@@ -210,28 +205,37 @@ test('DNS gets an iptables rule only behind a firewall, and only while there are
 })
 
 test("a TAP device of another user or of none is given to the ingress's user", () => {
-  const links = [undefined, 'root', 60_800, 'meshd-ingress', 999].map((user, at) => ({
-    ifname: `mt-${String(at).repeat(12)}`,
-    flags: [],
-    linkinfo: { info_data: user === undefined ? {} : { user } },
-  }))
-  assert.deepEqual(
-    tapsOfOthers([...links, { ifname: 'tap0', flags: [] }], { uid: 999, name: 'meshd-ingress' }),
-    links.slice(0, 3).map(({ ifname }) => ifname),
+  const links = [undefined, 0, 60_800, 999].map((owner, at) =>
+    link(`mt-${String(at).repeat(12)}`, { owner }),
   )
+  assert.deepEqual(
+    tapsOfOthers([...links, link('tap0')], 999),
+    links.slice(0, 3).map(({ name }) => name),
+  )
+})
+
+test('the routes of changed VIPs need no listing, and those of a changed network do', () => {
+  const next = [{ ...network(), vips: ['10.0.1.3'] }]
+  assert.deepEqual(planVipRoutes(next, wanted), [
+    `route replace 10.0.1.3 dev ${tap} table 7947 protocol kernel`,
+    `route delete 10.0.1.2 dev ${tap} table 7947`,
+  ])
+  assert.deepEqual(planVipRoutes(wanted, wanted), [])
+  assert.equal(planVipRoutes([], wanted), null)
+  assert.equal(planVipRoutes([{ ...network({ gateway: '10.0.1.9' }), vips: [] }], wanted), null)
 })
 
 test('a deleted task bridge gets its MAC address, its gateway and its containers back', () => {
   const bridges = [{ device: 'br-1', gateway: '172.18.0.1', prefixLength: 16 }]
   const plan = (...links: HostLink[]) => planLinks([], links, 0, bridges)
   const address = '02:42:00:00:00:01'
-  const intact = link('br-1', { address, addr_info: [{ local: '172.18.0.1' }] })
-  const ifalias = `br-1/${address}`
+  const intact = link('br-1', { mac: address, addresses: ['172.18.0.1'] })
+  const alias = `br-1/${address}`
   assert.deepEqual(plan(intact, link('veth1', { master: 'br-1' })), [
-    `link set veth1 alias ${ifalias}`,
+    `link set veth1 alias ${alias}`,
   ])
-  assert.deepEqual(plan(intact, link('veth1', { master: 'br-1', ifalias })), [])
-  assert.deepEqual(plan(link('veth1', { ifalias }), link('veth9')), [
+  assert.deepEqual(plan(intact, link('veth1', { master: 'br-1', alias })), [])
+  assert.deepEqual(plan(link('veth1', { alias }), link('veth9')), [
     `link add br-1 address ${address} type bridge`,
     'link set br-1 alias restored-by-meshd',
     'address add 172.18.0.1/16 broadcast + dev br-1',
@@ -239,5 +243,5 @@ test('a deleted task bridge gets its MAC address, its gateway and its containers
     'link set veth1 master br-1',
   ])
   assert.deepEqual(plan(link('veth9')), [])
-  assert.deepEqual(plan({ ...intact, ifalias: 'restored-by-meshd' }), [], 'its network needs it')
+  assert.deepEqual(plan({ ...intact, alias: 'restored-by-meshd' }), [], 'its network needs it')
 })

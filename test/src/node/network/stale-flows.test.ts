@@ -39,3 +39,29 @@ test('the flows to an unreachable backend move only if another can take them', a
   await setImmediate()
   assert.deepEqual(commands, ['10.0.1.3 -p udp', '10.0.1.3 -p tcp --state SYN_SENT'])
 })
+
+const lastWordsWith = async (output: string, error: string | null): Promise<unknown[]> => {
+  const words: unknown[] = []
+  const flows = new StaleFlows((_program, args) => {
+    words.push(args.at(-1))
+    return Promise.resolve(args[0] === '-L' ? { output, error } : { output: '', error: null })
+  }, silentLog)
+  const endpoints = [3, 4, 5, 6].map((host) => endpoint(host, 'ready'))
+  flows.update(virtualIpsOf([network({ endpoints })]))
+  flows.update([])
+  await setImmediate()
+  return words
+}
+
+test('many backends that go at once cost one listing, and a deletion for each that has flows', async () => {
+  const listing = [
+    'tcp 6 9 ESTABLISHED src=10.0.1.9 dst=10.0.1.2 sport=1 dport=80 src=10.0.1.4 dst=10.0.1.9 sport=80 dport=1',
+    'icmp 1 9 src=10.0.1.9 dst=10.0.1.2 type=8 code=0 id=1 src=10.0.1.6 dst=10.0.1.9 type=0 code=0 id=1',
+    'udp 17 9 src=10.0.1.9 dst=10.0.1.3 sport=1 dport=53 src=10.0.1.3 dst=10.0.1.9 sport=53 dport=1',
+  ].join('\n')
+
+  assert.deepEqual(await lastWordsWith(listing, null), ['-L', '10.0.1.4', '10.0.1.6'])
+  const all = ['-L', '10.0.1.3', '10.0.1.4', '10.0.1.5', '10.0.1.6']
+  assert.deepEqual(await lastWordsWith('', 'conntrack: it has failed'), all)
+  assert.deepEqual(await lastWordsWith(listing.repeat(10_000), null), all)
+})
