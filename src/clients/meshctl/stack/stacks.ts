@@ -1,13 +1,15 @@
 // `stack logs`, `start`, `stop` and `rm`.
+import { stopGroups } from '#model/dependencies.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
 import { checkChange } from '../access/check.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { showLogsOfAll, type LogSelection } from '../service/logs.ts'
 import { setServicesState } from '../service/start-stop.ts'
-import { inStopOrder, waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
+import { waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
 import { forEachItem, type Session } from '../session/session.ts'
 import { filterFor, noSuchStack, servicesOfStack } from './queries.ts'
 
@@ -87,10 +89,9 @@ async function removeStack(session: Session, stack: string, flags: WaitFlags): P
   const services = await client.services(filterFor(stack))
 
   // The services go first, because they use the other objects.
-  for (const service of inStopOrder(services)) {
-    await waitForDependents(session, service, services, flags)
-    await client.call('DELETE /services/{}', service.ID)
-    io.out(`removed service ${service.Spec.Name}\n`)
+  for (const group of stopGroups(services, ({ Spec }) => Spec)) {
+    for (const service of group) await waitForDependents(session, service, services, flags)
+    await removeServices(session, group)
   }
   const hint = `run \`meshctl stack rm ${stack}\` again to remove its networks, secrets and configs`
   if (flags.detach !== true) await waitUntilStopped(session, services, flags, hint)
@@ -102,6 +103,33 @@ async function removeStack(session: Session, stack: string, flags: WaitFlags): P
     await remove()
     io.out(`removed ${what}\n`)
   })
+}
+
+/** As many as the client has connections. */
+const maxParallelRemovals = 4
+
+/**
+ * Removes services several at a time, so that each node changes its rules once for all of them. After
+ * a failure it begins no further removal, and has printed each that has succeeded.
+ */
+async function removeServices(
+  { client, io }: Session,
+  services: readonly ApiService[],
+): Promise<void> {
+  const remove = async ({ ID, Spec }: ApiService): Promise<string> => {
+    await client.call('DELETE /services/{}', ID)
+    return Spec.Name
+  }
+
+  for (let at = 0; at < services.length; at += maxParallelRemovals) {
+    const results = await Promise.allSettled(
+      services.slice(at, at + maxParallelRemovals).map(remove),
+    )
+    for (const result of results) {
+      if (result.status === 'fulfilled') io.out(`removed service ${result.value}\n`)
+    }
+    for (const result of results) if (result.status === 'rejected') throw result.reason
+  }
 }
 
 /** Lists the secrets, configs and networks of a stack, each with the call that removes it. */
