@@ -11,7 +11,7 @@ import { internalUpstreamKey } from '#wire/tables/route-table.ts'
 import type { LanHost } from '#test/support/namespaces.ts'
 import { OverlayLan, shellIn, type OverlayNode } from '#test/support/overlay/overlay-lan.ts'
 import { createMutualTls, haproxyDefaults } from './ingress/haproxy.ts'
-import { pathOf } from './ingress/programs.ts'
+import { peerPrograms } from './ingress/programs.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { runWrk } from './ingress/wrk.ts'
 import { selectPath, serverAddress, setUp, threadsSeconds, waitForPort } from './overlay.ts'
@@ -147,7 +147,7 @@ async function startSidecars(testbed: Testbed, sandbox: Sandbox): Promise<ProxyP
 
   const start = async (host: LanHost, lines: readonly string[]): Promise<number> => {
     const settings = [haproxyDefaults, 'listen sidecar', 'mode http', ...lines, ''].join('\n')
-    const haproxy = [pathOf('haproxy') ?? '', '-db', '-q', '-f', sandbox.write(host.name, settings)]
+    const haproxy = [peerPrograms.haproxy, '-db', '-q', '-f', sandbox.write(host.name, settings)]
     const pid = sandbox.start('env', [...host.prefix, ...haproxy])
     await waitForPort(host, 8080)
     return pid

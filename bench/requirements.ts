@@ -7,7 +7,7 @@ import { chooseEngine } from '#platform/io/engine.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { previousCommit } from '#test/support/package/previous-release.ts'
 import type { BenchOptions } from './arguments.ts'
-import { pathOf, streamModule, type PeerName } from './ingress/programs.ts'
+import { pathOf, peerPrograms, type PeerName } from './ingress/programs.ts'
 
 /** The last commit before the footprint and the cost of scheduling were reduced. */
 export const baselineCommit = '5d562d3'
@@ -24,7 +24,6 @@ const packages = {
   git: 'git',
   gunicorn: 'gunicorn',
   h2load: 'nghttp2-client',
-  haproxy: 'haproxy',
   initdb: 'postgresql',
   ip: 'iproute2',
   iperf3: 'iperf3',
@@ -32,7 +31,6 @@ const packages = {
   keepalived: 'keepalived',
   nft: 'nftables',
   nginx: 'nginx-light',
-  "nginx's stream module": 'libnginx-mod-stream',
   nsenter: 'util-linux',
   openssl: 'openssl',
   pgbench: 'postgresql',
@@ -46,9 +44,13 @@ const packages = {
   wrk: 'wrk',
 } as const
 
-/** What no package provides, and how to get it. */
+const unpackPeers = 'npm run bench -- --install, or bench/unpack-peers.sh'
+
+/** What no package of the system provides, and how to get it. */
 const remedies = {
   root: 'run the benchmarks as root',
+  haproxy: unpackPeers,
+  'a current nginx': unpackPeers,
   io_uring: 'allow io_uring in the kernel, or add --engines epoll',
   micromamba:
     'put micromamba on the PATH; it provides Traefik, Compose and an S3 server from conda-forge',
@@ -76,7 +78,7 @@ const needs = {
   address: [...namespaces, 'keepalived'],
   ingress: ['io_uring', 'nginx', 'wrk'],
   edge: ['io_uring', 'nginx', 'h2load'],
-  traffic: ['io_uring', 'nginx', 'h2load', 'micromamba'],
+  traffic: ['io_uring', 'nginx', 'h2load', 'micromamba', 'haproxy'],
   crowdsec: ['io_uring', 'nginx', 'h2load'],
   'ingress-footprint': ['io_uring', ...history, 'nginx', 'h2load'],
   tap: [...history, 'nginx', 'wrk', 'curl'],
@@ -112,7 +114,7 @@ const edgePeers: PeerNeeds = { haproxy: 'haproxy', traefik: 'micromamba' }
 const portPeers: PeerNeeds = {
   haproxy: 'haproxy',
   'haproxy-splice': 'haproxy',
-  nginx: "nginx's stream module",
+  nginx: 'a current nginx',
   caddy: 'caddy',
 }
 /** The benchmarks of published ports. Their results are ratios to HAProxy. */
@@ -153,7 +155,8 @@ function isMet(need: Requirement): boolean {
   if (need === 'root') return process.getuid?.() === 0
   if (need === 'io_uring') return !chooseEngine(need).isFallback
   if (need === 'the git history') return [baselineCommit, previousCommit].every(hasCommit)
-  if (need === "nginx's stream module") return existsSync(streamModule)
+  if (need === 'haproxy') return existsSync(peerPrograms.haproxy)
+  if (need === 'a current nginx') return existsSync(peerPrograms.nginx)
   if (need === 'initdb') return globSync('/usr/lib/postgresql/*/bin/initdb').length > 0
   return pathOf(need) !== null
 }
@@ -175,7 +178,7 @@ export function explainMissing(
     ...ofBenchmarks,
     ...findUncompared(names, options),
     ...(install === '' ? [] : [`try: npm run bench -- --install, or apt-get install ${install}`]),
-    ...missing.flatMap((need) => (isProgram(need) ? [] : `try: ${remedies[need]}`)),
+    ...new Set(missing.flatMap((need) => (isProgram(need) ? [] : `try: ${remedies[need]}`))),
   ]
 }
 
@@ -188,7 +191,7 @@ const run = (program: string, ...args: string[]): void =>
 
 /**
  * Installs the missing Debian packages of all benchmarks, and downloads their programs from
- * conda-forge and their current Docker engine. It needs root and `micromamba`.
+ * conda-forge, and the current Docker engine, HAProxy and nginx. It needs root and `micromamba`.
  *
  * @throws Error if a step fails.
  */
@@ -200,6 +203,7 @@ export function installRequirements(): void {
     run('env', 'DEBIAN_FRONTEND=noninteractive', 'apt-get', 'install', '--yes', ...missing)
   }
   run(join(productRoot, 'test/support/docker/unpack-engine.sh'))
+  run(join(productRoot, 'bench/unpack-peers.sh'))
   for (const name of ['traefik', 'rclone', 'docker-compose']) {
     run(join(productRoot, 'test/support/conda-program.sh'), name)
   }

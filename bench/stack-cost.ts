@@ -1,4 +1,4 @@
-// The CPU time of a deploy that changes one service of an ordinary stack, against Compose. Each service has a small volume.
+// The CPU time of an ordinary stack's first deploy, change of one service and removal, against Compose. Each service has a small volume.
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -54,23 +54,44 @@ export async function* measureStackCost({
   const peer = await MeasuredCluster.ofEngine(join(dir, 'peer'), scope)
 
   const file = join(dir, 'compose.yaml')
-  const commands = new Map([
-    [ours, `$client stack deploy -q --resolve-image never -c ${file} shop`],
-    [peer, `${await condaProgram('docker-compose')} -p shop -f ${file} up -d`],
-  ])
+  const composeLine = `${await condaProgram('docker-compose')} -p shop -f ${file}`
+  const commands = {
+    deploy: [
+      `$client stack deploy -q --resolve-image never -c ${file} shop`,
+      `${composeLine} up -d`,
+    ],
+    remove: ['$client stack rm shop', `${composeLine} down`],
+  }
   let version = 0
-  const secondsOf = async (side: MeasuredCluster, count: number): Promise<number> => {
+  const secondsOf = async (
+    side: MeasuredCluster,
+    count: number,
+    verb: keyof typeof commands = 'deploy',
+  ): Promise<number> => {
     writeFileSync(file, stackOf(count, ++version))
-    const { clientMs, machinesMs } = await side.measure(
-      `${commands.get(side)}; sleep ${settleSeconds}`,
-    )
+    const command = commands[verb][side === ours ? 0 : 1]
+    const { clientMs, machinesMs } = await side.measure(`${command}; sleep ${settleSeconds}`)
     return (clientMs + machinesMs) / 1000
   }
 
-  /** Deploys a stack, and returns the seconds of each side in each round. The first makes the first copies. */
+  const compareOnce = async (
+    name: string,
+    verb: keyof typeof commands,
+    atMost: number,
+  ): Promise<Result> => {
+    const ourSeconds = await secondsOf(ours, smallStack, verb)
+    const theirSeconds = await secondsOf(peer, smallStack, verb)
+    return {
+      name: `CPU time of ${name} of ${smallStack} services`,
+      value: ourSeconds / theirSeconds,
+      unit: '× Compose',
+      target: { atMost },
+      spread: `${formatNumber(ourSeconds)} against ${formatNumber(theirSeconds)} s`,
+    }
+  }
+
+  /** Changes a stack, and returns the seconds of each side in each round. The first makes the first copies. */
   const sample = async (count: number, sides: readonly MeasuredCluster[]): Promise<number[][]> => {
-    printProgress(`deploying ${count} services`)
-    for (const side of sides) await secondsOf(side, count)
     await sleep(settleSeconds * 1000)
 
     const samples = sides.map((): number[] => [])
@@ -81,6 +102,7 @@ export async function* measureStackCost({
     return samples
   }
 
+  yield await compareOnce('a first deploy', 'deploy', 1.2)
   const [small = [], compose = []] = await sample(smallStack, [ours, peer])
   const ratios = ratiosOf(small, compose)
   yield {
@@ -90,11 +112,14 @@ export async function* measureStackCost({
     target: { atMost: 3 },
     spread: `${formatNumber(median(small))} against ${formatNumber(median(compose))} s; ${formatSpread(ratios)}`,
   }
+  yield await compareOnce('the removal', 'remove', 2)
   if (services <= smallStack) return
 
+  printProgress(`deploying ${services} services`)
+  await secondsOf(ours, services)
   const [large = []] = await sample(services, [ours])
   yield {
-    name: `the same with ${services} services`,
+    name: `the change of one of ${services} services`,
     value: median(large) / median(small),
     unit: `× ${smallStack} services`,
     target: { atMost: 4 },

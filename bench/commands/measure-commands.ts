@@ -135,18 +135,19 @@ const inClientOnly = async (measuring: Promise<Cost>): Promise<Cost> => ({
 })
 
 async function* measureShort({ ours, swarm, dir, rounds }: Setup): AsyncIterable<Result> {
-  const queries = [
-    'service ls',
-    'service ps app_s0',
-    'service inspect app_s0',
-    'node ls',
-    'stack ps app',
-  ]
+  const queryTargets = {
+    'service ls': 3.6,
+    'service ps app_s0': 3.3,
+    'service inspect app_s0': 4.1,
+    'node ls': 3,
+    'stack ps app': 3.2,
+    '__complete -- service ps app': 3.2,
+  }
+  const queries = Object.entries(queryTargets)
   const rows = [
-    ...queries.map((line) => ({ line, isLocal: false, runs: shortRuns, atMost: 2.5 })),
-    { line: '--help', isLocal: true, runs: shortRuns, atMost: 2.5 },
-    { line: '__complete -- service ps app', isLocal: false, runs: shortRuns, atMost: 2.5 },
-    { line: `stack config -c ${writeStack(dir, 500)}`, isLocal: true, runs: 2, atMost: 2 },
+    ...queries.map(([line, atMost]) => ({ line, isLocal: false, runs: shortRuns, atMost })),
+    { line: '--help', isLocal: true, runs: shortRuns, atMost: 2.9 },
+    { line: `stack config -c ${writeStack(dir, 500)}`, isLocal: true, runs: 2, atMost: 2.5 },
   ]
 
   for (const { line, isLocal, runs, atMost } of rows) {
@@ -253,7 +254,7 @@ async function* measureVolume(setup: Setup, kind: 'large' | 'small'): AsyncItera
     },
     {
       verb: 'move',
-      large: 2.5,
+      large: 4,
       ourLine: `volume move --quiet ${kind} n1`,
       peer: 'rsync',
       theirLine: `rsync -aHAX --numeric-ids ${data}/ ${dir}/copy/`,

@@ -10,6 +10,7 @@ import { entryTable, hostRoute } from '#test/src/ingress/entry-point/entry-table
 import { testCredentials } from '#test/src/ingress/entry-point/test-certificate.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
 import { startIngress } from '../ingress/bench-ingress.ts'
+import { peerPrograms } from '../ingress/programs.ts'
 import type { ProxyUnderTest } from '../ingress/proxy-under-test.ts'
 import type { Sandbox } from '../ingress/sandbox.ts'
 
@@ -100,7 +101,12 @@ frontend edge
   http-request add-header X-Forwarded-Server ${hostname()}
   use_backend %[req.hdr(host),lower]
 ${backends.join('')}`
-  const pid = sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write('edge.cfg', settings)])
+  const pid = sandbox.start(peerPrograms.haproxy, [
+    '-db',
+    '-q',
+    '-f',
+    sandbox.write('edge.cfg', settings),
+  ])
   return { name: 'HAProxy', pids: [pid], addresses: { http: address }, settings }
 }
 

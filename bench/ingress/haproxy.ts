@@ -1,5 +1,6 @@
 import type { NodeIdentity } from '#mesh/identity/node-identity.ts'
 import { TestCluster } from '#test/mesh/identity/test-cluster.ts'
+import { peerPrograms } from './programs.ts'
 import { addressesAt, ports, type ProxyUnderTest } from './proxy-under-test.ts'
 import type { ProxyPath } from './rows.ts'
 import type { Sandbox } from './sandbox.ts'
@@ -68,7 +69,12 @@ listen far-http
 `
   const all = { entry: entrySettings, remote: remoteSettings }
   const pids = Object.entries(all).map(([name, settings]) =>
-    sandbox.start('haproxy', ['-db', '-q', '-f', sandbox.write(`haproxy-${name}.cfg`, settings)]),
+    sandbox.start(peerPrograms.haproxy, [
+      '-db',
+      '-q',
+      '-f',
+      sandbox.write(`haproxy-${name}.cfg`, settings),
+    ]),
   )
   return {
     name: 'HAProxy',
@@ -93,7 +99,7 @@ listen tcp
   const path = sandbox.write('haproxy-splicing.cfg', settings)
   return {
     name: 'HAProxy with forced splice',
-    pids: [sandbox.start('haproxy', ['-db', '-q', '-f', path])],
+    pids: [sandbox.start(peerPrograms.haproxy, ['-db', '-q', '-f', path])],
     addresses: addressesAt(splicingHost, ['tcp']),
     settings,
   }
@@ -112,7 +118,7 @@ defaults
 
 /**
  * Creates a CA and two certificates, and returns the options of `server` and `bind` for mutual TLS.
- * The keys are P-256, because Debian 12's HAProxy cannot load the ML-DSA keys of meshd's nodes.
+ * The keys are P-256.
  */
 export async function createMutualTls(
   sandbox: Sandbox,
@@ -126,5 +132,6 @@ export async function createMutualTls(
     const path = sandbox.write(`haproxy-${side}.pem`, certificatePem + ca + tlsKeyPem, 0o600)
     return `crt ${path} ca-file ${caPath} verify required`
   }
-  return { client: await optionsOf('client'), server: await optionsOf('server') }
+  // HAProxy would send the request's host as the server name, and require it in the certificate.
+  return { client: `${await optionsOf('client')} no-sni-auto`, server: await optionsOf('server') }
 }

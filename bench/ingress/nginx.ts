@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import type { Topology } from './haproxy.ts'
-import { streamModule } from './programs.ts'
+import { peerPrograms } from './programs.ts'
 import { ports, type ProxyUnderTest } from './proxy-under-test.ts'
 import { bytesOf } from './rows.ts'
 import type { Sandbox } from './sandbox.ts'
@@ -71,7 +71,7 @@ export function startNginxProxy(
   const tcp = `${proxyHost}:${ports.tcp}`
   const http = `${proxyHost}:${ports.http}`
   const settings = `worker_processes auto;
-load_module ${streamModule};
+load_module ${peerPrograms.streamModule};
 events { worker_connections ${maxConnections}; }
 stream { server { listen ${tcp}; proxy_pass ${backend}; } }
 http {
@@ -91,15 +91,20 @@ http {
   }
 }
 `
-  const main = startNginx(sandbox, 'proxy', settings)
+  const main = startNginx(sandbox, 'proxy', settings, peerPrograms.nginx)
   return { name: 'nginx', main, pids: [main], addresses: { tcp, http }, settings }
 }
 
-export function startNginx(sandbox: Sandbox, name: string, settings: string): number {
+export function startNginx(
+  sandbox: Sandbox,
+  name: string,
+  settings: string,
+  program = 'nginx',
+): number {
   const pidPath = `${sandbox.folder}/${name}.pid`
   const text = `daemon off;\npid ${pidPath};\nerror_log stderr error;\n${settings}`
   const path = sandbox.write(`${name}.conf`, text)
-  return sandbox.start('nginx', ['-p', sandbox.folder, '-e', 'stderr', '-c', path])
+  return sandbox.start(program, ['-p', sandbox.folder, '-e', 'stderr', '-c', path])
 }
 
 export const temporaryPaths = (sandbox: Sandbox, name: string): string =>

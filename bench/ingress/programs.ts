@@ -1,6 +1,15 @@
+import { homedir } from 'node:os'
+import { join } from 'node:path'
 import which from 'which'
 
-export const streamModule = '/usr/lib/nginx/modules/ngx_stream_module.so'
+const cache = join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'meshd/bench-peers')
+
+/** The files that `unpack-peers.sh` provides. The nginx behind the proxies is the system's. */
+export const peerPrograms = {
+  haproxy: join(cache, 'bin/haproxy'),
+  nginx: join(cache, 'bin/nginx'),
+  streamModule: join(cache, 'root/usr/lib/nginx/modules/ngx_stream_module.so'),
+} as const
 
 /** The names for `--peers`. */
 export const allPeers = [

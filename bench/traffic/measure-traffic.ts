@@ -5,7 +5,8 @@ import { printProgress, printRound } from '../run-benchmarks.ts'
 import { resultsOf } from './report.ts'
 import { startSite } from './site.ts'
 import { TrafficClient } from './traffic-client.ts'
-import { startTrafficProxies } from './traffic-proxies.ts'
+import { startTrafficHaproxy } from './traffic-haproxy.ts'
+import { startCheckout, startTraefik, writeCertificate } from './traffic-proxies.ts'
 import type { TrafficRow } from './traffic-rows.ts'
 import type { TrafficSample, TrafficWorkload } from './workloads.ts'
 
@@ -22,7 +23,7 @@ const maxWarmUpRounds = 8
 const stepTimeoutMs = 240_000
 
 /**
- * Measures the traffic of real sites in meshd and in Traefik, interleaved in the same run.
+ * Measures the traffic of real sites in meshd and in each row's peer, interleaved in the same run.
  *
  * @throws Error if a request fails or a response is wrong.
  */
@@ -31,16 +32,24 @@ export async function* measureTraffic(options: TrafficBenchOptions): AsyncIterab
   await using sandbox = new Sandbox()
   printProgress('starting the proxies')
   const content = startSite(sandbox)
-  const proxies = await startTrafficProxies(sandbox)
-  const clients = proxies.map((proxy) => new TrafficClient(proxy, content, options.work))
+  const certificate = writeCertificate(sandbox)
+  const meshd = await startCheckout(sandbox, certificate)
+  const peers = {
+    Traefik: [await startTraefik(sandbox, certificate)],
+    HAProxy: [startTrafficHaproxy(sandbox, certificate)],
+    none: [],
+  }
 
   for (const row of options.trafficRows) {
-    printRound(0, options.rounds, row.id)
+    const proxies = [meshd, ...peers[row.peer ?? 'Traefik']]
+    const clients = proxies.map((proxy) => new TrafficClient(proxy, content, options.work))
+    const rounds = Math.min(options.rounds, row.workload.maxRounds ?? Infinity)
+    printRound(0, rounds, row.id)
     const prepareOne = (client: TrafficClient) => runStep(client, () => prepare(row, client))
     if (row.workload.isConcurrent) await Promise.all(clients.map(prepareOne))
     else for (const client of clients) await prepareOne(client)
 
-    const [ours = [], theirs = []] = await measureRounds(row, clients, options.rounds)
+    const [ours = [], theirs = []] = await measureRounds(row, clients, rounds)
     yield* resultsOf(row, ours, theirs)
   }
 }

@@ -3,7 +3,7 @@ import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../
 import type { TrafficRow } from './traffic-rows.ts'
 import type { TrafficSample } from './workloads.ts'
 
-const unit = 'of that of Traefik'
+const unitOf = (peer = 'Traefik'): string => `of that of ${peer}`
 
 /** Returns the median of the rounds' ratios, with their spread and the medians of both sides. */
 export function compareRounds(
@@ -17,16 +17,21 @@ export function compareRounds(
   return { value: quantile(ratios, 0.5), spread }
 }
 
-/** Compares the rounds of meshd with those of Traefik. A row with compression also compares sizes. */
+/** Compares the rounds of meshd with those of the row's peer. A row with compression also compares sizes. */
 export function resultsOf(
-  { id, maxRatio, maxSizeRatio, workload }: TrafficRow,
+  { id, peer, maxRatio, maxValue = Infinity, maxSizeRatio, workload }: TrafficRow,
   ours: readonly TrafficSample[],
   theirs: readonly TrafficSample[],
 ): Result[] {
+  if (peer === 'none') {
+    const value = Math.max(...ours.map((sample) => sample.value))
+    return [{ name: id, value, unit: workload.unit, target: { atMost: maxValue } }]
+  }
+
   const compare = (field: keyof TrafficSample, fieldUnit: string): Omit<Result, 'name'> => {
     const ourValues = ours.map((sample) => sample[field] ?? Number.NaN)
     const theirValues = theirs.map((sample) => sample[field] ?? Number.NaN)
-    return { ...compareRounds(ourValues, theirValues, fieldUnit), unit }
+    return { ...compareRounds(ourValues, theirValues, fieldUnit), unit: unitOf(peer) }
   }
 
   const cost = {
@@ -49,19 +54,21 @@ interface PrintedResult {
 }
 
 function findResult(output: string, name: string): PrintedResult {
-  const line = new RegExp(`^ *${name}: ([\\d.]+) ${unit}; (?:.*: (met|MISSED);)?.*; (.+)$`, 'm')
+  const line = new RegExp(`^ *${name}: ([\\d.]+) ${unitOf()}; (?:.*: (met|MISSED);)?.*; (.+)$`, 'm')
   const [, ratio, verdict, medians = ''] = line.exec(output) ?? []
   if (ratio === undefined) throw new Error(`the run has no result for ${name}; run all rows`)
   return { ratio, cell: verdict === 'MISSED' ? `**${ratio}**` : ratio, medians }
 }
 
 /**
- * Turns the output of a run into a chart and a table in Markdown, with the best row first.
+ * Turns the output of a run into a chart and a table in Markdown, with the best row first. They have
+ * the rows that compare with Traefik.
  *
  * @throws Error if the output lacks a row, so that a lost row cannot be left out.
  */
 export function formatChart(rows: readonly TrafficRow[], output: string): string {
   const results = rows
+    .filter(({ peer }) => peer === undefined)
     .map((row) => ({ ...row, ...findResult(output, row.id) }))
     .toSorted((a, b) => Number(a.ratio) - Number(b.ratio))
   const axisEnd = Math.max(1.5, ...results.map(({ ratio }) => Math.ceil(Number(ratio) * 2) / 2))

@@ -8,11 +8,11 @@ export interface TrafficRequest {
   /** The first label of the host, which chooses the route. */
   readonly site: string
   readonly file: SiteFile
-  /** The client sends the file, and gets its size back. */
+  /** The client sends the file. It gets the size back, or from the site `grpc` the file itself. */
   readonly isUpload?: true
   /** Fields that replace those of a browser. */
   readonly fields?: Readonly<Record<string, string>>
-  /** The response's fields that show that the route's middlewares ran. */
+  /** The response's fields or trailers that show that the route's middlewares ran. */
   readonly expected?: Readonly<Record<string, RegExp>>
 }
 

@@ -6,6 +6,7 @@ import type { Sandbox } from '../ingress/sandbox.ts'
 
 /** The size of each file. */
 export const fileBytes = {
+  call: 105,
   small: 1000,
   'api.json': 3000,
   'icon.jpg': 10_000,
@@ -24,6 +25,7 @@ export interface SiteContent {
 
 export const webServer = '127.0.57.9:9000'
 export const uploadServer = '127.0.57.9:9002'
+export const grpcServer = '127.0.57.9:9003'
 /** The user whom the login server reports. */
 export const loginUser = 'ann'
 
@@ -59,6 +61,7 @@ http {
 `
   startNginx(sandbox, 'site', settings)
   sandbox.start(process.execPath, [join(import.meta.dirname, 'upload-server.ts'), uploadServer])
+  sandbox.start(process.execPath, [join(import.meta.dirname, 'grpc-server.ts'), grpcServer])
   return { folder, files }
 }
 
@@ -87,6 +90,8 @@ function generateFiles(): SiteContent['files'] {
   })
 
   return {
+    // A gRPC message begins with a flag for compression, and its length in four bytes.
+    call: cutTo('call', `\0\0\0\0${String.fromCharCode(fileBytes.call - 5)}${phrase(0, 50)}`),
     small: cutTo('small', phrase(0, 300)),
     'api.json': cutTo('api.json', placeholder + JSON.stringify(products)),
     'page.html': cutTo('page.html', placeholder + cards.join('')),

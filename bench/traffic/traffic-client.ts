@@ -77,21 +77,27 @@ export class TrafficClient {
     throw new Error('the proxy closed the connection before the end of the response')
   }
 
-  /** Runs `use` on a new HTTP/2 connection, and closes that. */
-  async withSession<T>(
-    site: string,
-    use: (session: http2.ClientHttp2Session) => Promise<T>,
-    options?: ConnectionOptions,
-  ): Promise<T> {
+  /** Opens an HTTP/2 connection. */
+  async openSession(site: string, options?: ConnectionOptions): Promise<http2.ClientHttp2Session> {
     const session = http2.connect(`https://${hostOf(site)}`, {
       settings: { initialWindowSize: windowBytes.stream },
       createConnection: () => this.dial(site, { ALPNProtocols: ['h2'], ...options }),
     })
     // The streams report the errors.
     session.on('error', () => {})
+    await once(session, 'connect')
+    session.setLocalWindowSize(windowBytes.connection)
+    return session
+  }
+
+  /** Runs `use` on a new HTTP/2 connection, and closes that. */
+  async withSession<T>(
+    site: string,
+    use: (session: http2.ClientHttp2Session) => Promise<T>,
+    options?: ConnectionOptions,
+  ): Promise<T> {
+    const session = await this.openSession(site, options)
     try {
-      await once(session, 'connect')
-      session.setLocalWindowSize(windowBytes.connection)
       const result = await use(session)
       await new Promise<void>((resolve) => session.close(resolve))
       return result
@@ -148,14 +154,15 @@ export class TrafficClient {
     const stream = session.request({ ...target, ...browserFields, ...fields })
     if (isUpload) stream.end(this.content.files[file])
 
-    let headers: http2.IncomingHttpHeaders = {}
-    stream.once('response', (received) => (headers = received))
+    const headers: http2.IncomingHttpHeaders = {}
+    stream.once('response', (received) => Object.assign(headers, received))
+    stream.once('trailers', (received) => Object.assign(headers, received))
     const body = await buffer(stream)
     return { headers, body }
   }
 
-  #expectedBody({ file, isUpload }: TrafficRequest): Buffer {
+  #expectedBody({ site, file, isUpload }: TrafficRequest): Buffer {
     const body = this.content.files[file]
-    return isUpload ? Buffer.from(String(body.length)) : body
+    return isUpload && site !== 'grpc' ? Buffer.from(String(body.length)) : body
   }
 }

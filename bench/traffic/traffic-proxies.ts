@@ -13,9 +13,9 @@ import { buildPreviousRelease, previousRelease } from '#test/support/package/pre
 import { buildRelease } from '#tools/packaging/release.ts'
 import { domain } from '../edge/edge-proxies.ts'
 import type { Sandbox } from '../ingress/sandbox.ts'
-import { uploadServer, webServer } from './site.ts'
+import { grpcServer, uploadServer, webServer } from './site.ts'
 
-/** A proxy whose routes can change. No method waits until the proxy serves the result. */
+/** A proxy in front of the site. No method waits until the proxy serves the result. */
 export interface TrafficProxy {
   readonly name: string
   readonly host: string
@@ -25,9 +25,9 @@ export interface TrafficProxy {
   controlPlanePids(): number[]
   restart(): Promise<void>
   /** Applies the dynamic file with `manyRoutes` more routes, and a route for `site`. */
-  routeByFile(site: string): Promise<void>
+  routeByFile?(site: string): Promise<void>
   /** Moves a route to `site` by a service's label. Traefik has no Swarm here, and uses its file. */
-  routeByLabel(site: string): Promise<void>
+  routeByLabel?(site: string): Promise<void>
   /** Starts the task that both proxies ask in `forwardauth-task`. */
   startLoginTask?(): Promise<void>
 }
@@ -39,7 +39,7 @@ export interface MeshdProxy extends TrafficProxy {
   awaitMetric(line: RegExp): Promise<void>
 }
 
-interface CertificateFiles {
+export interface CertificateFiles {
   readonly certFile: string
   readonly keyFile: string
 }
@@ -53,8 +53,8 @@ const manyRoutes = 1000
 
 export const hostOf = (site: string): string => `${site}.${domain}`
 const ruleOf = (site: string): string => `Host(\`${hostOf(site)}\`)`
-const serviceAt = (address: string): object => ({
-  loadBalancer: { servers: [{ url: `http://${address}` }] },
+const serviceAt = (address: string, scheme = 'http'): object => ({
+  loadBalancer: { servers: [{ url: `${scheme}://${address}` }] },
 })
 
 /** Returns the dynamic file. JSON is valid YAML. */
@@ -72,6 +72,7 @@ function dynamicFile(loginService: string, changedSite?: string, further: object
   const services: Record<string, object> = {
     web: serviceAt(webServer),
     upload: serviceAt(uploadServer),
+    grpc: serviceAt(grpcServer, 'h2c'),
   }
   const routers: Record<string, object> = {}
   const route = (site: string, service: string, middlewares?: string[]): void => {
@@ -86,6 +87,7 @@ function dynamicFile(loginService: string, changedSite?: string, further: object
 
   route('www', 'web')
   route('upload', 'upload')
+  route('grpc', 'grpc')
   route('members', 'web', ['login', 'compress'])
   for (const name of Object.keys(middlewares)) route(name, 'web', [name])
 
@@ -97,12 +99,6 @@ function dynamicFile(loginService: string, changedSite?: string, further: object
     }
   }
   return JSON.stringify({ http: { routers, services, middlewares } })
-}
-
-/** Starts meshd and Traefik, with the same P-384 certificate. */
-export async function startTrafficProxies(sandbox: Sandbox): Promise<[TrafficProxy, TrafficProxy]> {
-  const certificate = writeCertificate(sandbox)
-  return [await startCheckout(sandbox, certificate), await startTraefik(sandbox, certificate)]
 }
 
 /** Starts a node of this checkout, and a node of the previous release. */
@@ -120,7 +116,8 @@ export async function startBothReleases(sandbox: Sandbox): Promise<[TrafficProxy
 export const startAlone = (sandbox: Sandbox): Promise<MeshdProxy> =>
   startCheckout(sandbox, writeCertificate(sandbox))
 
-function writeCertificate(sandbox: Sandbox): CertificateFiles {
+/** Writes the P-384 certificate that all proxies of a run serve. */
+export function writeCertificate(sandbox: Sandbox): CertificateFiles {
   const { chainPem, keyPem } = testCertificate(domain, hostOf('*'))
   return {
     certFile: sandbox.write('site.crt', chainPem),
@@ -128,7 +125,10 @@ function writeCertificate(sandbox: Sandbox): CertificateFiles {
   }
 }
 
-async function startCheckout(sandbox: Sandbox, certificate: CertificateFiles): Promise<MeshdProxy> {
+export async function startCheckout(
+  sandbox: Sandbox,
+  certificate: CertificateFiles,
+): Promise<MeshdProxy> {
   const release = join(sandbox.folder, 'release')
   await buildRelease({ directory: release })
   return startMeshd(sandbox, certificate, { name: 'meshd', host: meshdHost, release })
@@ -194,7 +194,7 @@ const labelFlags = (site: string): string[] =>
     'traefik.http.services.labelled.loadbalancer.server.port=80',
   ].flatMap((label) => ['--label-add', label])
 
-async function startTraefik(
+export async function startTraefik(
   sandbox: Sandbox,
   certificate: CertificateFiles,
 ): Promise<TrafficProxy> {

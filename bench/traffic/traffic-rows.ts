@@ -1,3 +1,4 @@
+import { idleBrowsers, oneRequest, pageView } from './idle-browsers.ts'
 import type { TrafficRequest } from './responses.ts'
 import { loginUser, type SiteFile } from './site.ts'
 import {
@@ -7,6 +8,7 @@ import {
   handshakes,
   requests,
   routeChanges,
+  stall,
   visits,
   warmLightLoad,
   type TrafficWorkload,
@@ -17,8 +19,12 @@ export interface TrafficRow {
   /** For `--rows`. */
   readonly id: string
   readonly name: string
-  /** The limit for meshd's value divided by Traefik's. */
+  /** The proxy to compare with, if that is not Traefik. With `none`, the result is meshd's own value. */
+  readonly peer?: 'HAProxy' | 'none'
+  /** The limit for meshd's value divided by the peer's. */
   readonly maxRatio?: number
+  /** The limit for meshd's own value, in a row without a peer. */
+  readonly maxValue?: number
   /** The same limit for the size of a compressed response. */
   readonly maxSizeRatio?: number
   readonly needsTask?: true
@@ -36,6 +42,13 @@ const taskLogin: TrafficRequest = {
 }
 const download: TrafficRequest = { site: 'www', file: 'big' }
 const upload: TrafficRequest = { site: 'upload', file: 'big', isUpload: true }
+const call: TrafficRequest = {
+  site: 'grpc',
+  file: 'call',
+  isUpload: true,
+  fields: { 'content-type': 'application/grpc', te: 'trailers' },
+  expected: { 'grpc-status': /^0$/ },
+}
 
 const encoded = (file: SiteFile, coding: string): TrafficRequest => ({
   site: 'compress',
@@ -119,13 +132,13 @@ export const trafficRows: readonly TrafficRow[] = [
   {
     id: 'download-h1',
     name: 'A download, HTTP/1.1',
-    maxRatio: 1.1,
+    maxRatio: 1,
     workload: requests(download, 8, '--h1 -c2'),
   },
   {
     id: 'download-h2',
     name: 'A download, HTTP/2',
-    maxRatio: 1.1,
+    maxRatio: 1,
     workload: requests(download, 8, '-c2'),
   },
   {
@@ -141,8 +154,7 @@ export const trafficRows: readonly TrafficRow[] = [
     workload: requests(upload, 6, '-c2'),
   },
 
-  // Node's OpenSSL lacks the optimised code for P-384, which Go has. With P-256, the limit was 1.1.
-  { id: 'handshake', name: 'A full handshake', maxRatio: 1.8, workload: handshakes('full') },
+  { id: 'handshake', name: 'A full handshake', maxRatio: 1.15, workload: handshakes('full') },
   { id: 'resumed', name: 'A resumed handshake', maxRatio: 1.1, workload: handshakes('resumed') },
   {
     id: 'visit-login',
@@ -171,6 +183,35 @@ export const trafficRows: readonly TrafficRow[] = [
     name: 'Latency beside downloads of 175 MB/s',
     maxRatio: 1,
     workload: beside(download, 8, '-c1 --rps=7'),
+  },
+
+  {
+    id: 'grpc',
+    name: 'A gRPC call',
+    peer: 'HAProxy',
+    maxRatio: 1,
+    workload: requests(call, 12_000, '-c4 -m8'),
+  },
+  {
+    id: 'stall',
+    name: 'The worst request at 50 a second',
+    peer: 'none',
+    maxValue: 20,
+    workload: stall,
+  },
+  {
+    id: 'idle-visit',
+    name: 'Memory of an idle browser after a page view, HTTP/2',
+    peer: 'HAProxy',
+    maxRatio: 0.9,
+    workload: idleBrowsers(pageView),
+  },
+  {
+    id: 'idle-pq',
+    name: 'The same after one request, HTTP/1.1',
+    peer: 'HAProxy',
+    maxRatio: 0.9,
+    workload: idleBrowsers(oneRequest),
   },
 
   {

@@ -28,6 +28,8 @@ export interface TrafficWorkload {
   readonly needsWarmUp?: true
   /** The load is so light that both proxies get it at the same time. */
   readonly isConcurrent?: true
+  /** Fewer rounds suffice, because each is long and has many samples. */
+  readonly maxRounds?: number
   /** Runs once, before all rounds. */
   prepare?(client: TrafficClient): Promise<unknown>
   /** Runs for both proxies before each round. */
@@ -153,6 +155,25 @@ export const warmLightLoad: TrafficWorkload = {
 const warmUpSmallRequests = (client: TrafficClient): Promise<unknown> =>
   client.load(smallRequest, client.scaled(20_000), '--h1 -c4')
 
+/**
+ * The worst request at a light load after a burst. The ingress collects its heap in that time, because
+ * it looks for a quiet period every 10 s after its start.
+ */
+export const stall: TrafficWorkload = {
+  unit: 'ms',
+  maxRounds: 1,
+  async reset(client) {
+    await restartProxy(client)
+    await warmUpSmallRequests(client)
+  },
+  measure: (client) =>
+    withConnections(client, parallelClients, async (sockets) => {
+      const count = client.scaled(2600)
+      const latenciesMs = await sendPaced(client, sockets, 50, (sent) => sent < count)
+      return { value: Math.max(...latenciesMs) }
+    }),
+}
+
 /** 1,000 small requests a second, for as long as other clients need for their `heavy` requests. */
 export const beside = (heavy: TrafficRequest, count: number, flags: string): TrafficWorkload => ({
   unit: 'ms at p99',
@@ -266,6 +287,7 @@ const afterChangeMs = 300
 export function routeChanges(method: 'routeByFile' | 'routeByLabel'): TrafficWorkload {
   const change = async (client: TrafficClient, by = method): Promise<void> => {
     const site = randomUUID()
+    assert.ok(client.proxy[by] !== undefined, 'this proxy has fixed routes')
     await client.proxy[by](site)
     await client.waitForSite(site)
     await sleep(afterChangeMs)
