@@ -1,5 +1,6 @@
 // Loads the Compose files that the flags select, and prints what is wrong with them.
 import { existsSync } from 'node:fs'
+import { setFlagsFromString } from 'node:v8'
 import { stringify } from 'yaml'
 import { deployNumberOf } from '#model/deploy-mark.ts'
 import { namespaceLabel } from '#model/service.ts'
@@ -41,7 +42,27 @@ export async function showConfig(
  * something else.
  */
 const toYaml = (model: object): string =>
-  stringify(model, { version: '1.1', compat: 'core', lineWidth: 0, aliasDuplicateObjects: false })
+  withoutTurbofan(() =>
+    stringify(model, {
+      version: '1.1',
+      compat: 'core',
+      lineWidth: 0,
+      aliasDuplicateObjects: false,
+    }),
+  )
+
+/**
+ * Runs `work` without V8's last compiler. For a large file, it would take a third of the CPU time, and
+ * finish too late to help. The flag is restored, because it would invalidate the code cache.
+ */
+function withoutTurbofan<Result>(work: () => Result): Result {
+  setFlagsFromString('--no-turbofan')
+  try {
+    return work()
+  } finally {
+    setFlagsFromString('--turbofan')
+  }
+}
 
 /**
  * Loads the files as a stack, and prints the warnings. It has builds only with `--build`.
@@ -116,7 +137,10 @@ async function load(
   }
 
   const readFile = await local.open(io, { files, envFiles }, diagnostics)
-  return { project: loadProject({ ...options, files, env, readFile }, diagnostics), readFile }
+  const project = withoutTurbofan(() =>
+    loadProject({ ...options, files, env, readFile }, diagnostics),
+  )
+  return { project, readFile }
 }
 
 const maxErrors = 20
