@@ -3,6 +3,7 @@
 import { hash32 } from '#mesh/base/hash.ts'
 import { memoize } from './catalog-object.ts'
 import type { Mount } from './container-spec.ts'
+import { isInCacheFolder } from './data-paths.ts'
 import type { Service, ServiceSpec, Task, TaskSpec } from './docker.ts'
 import { cleanPath } from './formats/posix-path.ts'
 import { selectsMount } from './labels/label-row.ts'
@@ -38,6 +39,14 @@ export const mayBeNameForPath = (name: string): boolean => /-[01][\da-z]{6}$/.te
 const isAnonymous = ({ Type, Source, ReadOnly, VolumeOptions }: Mount): boolean =>
   Type === 'volume' && !Source && ReadOnly !== true && VolumeOptions?.DriverConfig === undefined
 
+/** Whether `mesh.volume.cache` says that the files at a path may be lost. */
+export const isCacheMount = (labels: ServiceSpec['Labels'], path: string): boolean =>
+  selectsMount(readLabel(labels, 'mesh.volume.cache'), path)
+
+/** Whether an image's `VOLUME` is a cache, by its path or by that label. */
+export const isCacheOfImage = (labels: ServiceSpec['Labels'], path: string): boolean =>
+  isInCacheFolder(path) || isCacheMount(labels, path)
+
 /** Lists the clean targets of a spec's anonymous mounts. */
 export const anonymousPathsOf = ({ ContainerSpec }: TaskSpec): string[] =>
   (ContainerSpec.Mounts ?? []).filter(isAnonymous).map(({ Target }) => cleanPath(Target))
@@ -61,7 +70,7 @@ export const namedAnonymousMountsOf: (
   KeptPaths.flatMap(({ Path, IsOfImage }): Mount[] => {
     const written = mountAt(Spec.TaskTemplate, Path)
     if (written === undefined ? !IsOfImage : !isAnonymous(written)) return []
-    if (selectsMount(readLabel(Spec.Labels, 'mesh.volume.cache'), Path)) return []
+    if (isCacheMount(Spec.Labels, Path)) return []
 
     const VolumeOptions = { ...written?.VolumeOptions, Labels: { [anonymousPathLabel]: Path } }
     return [{ Type: 'volume', Source: nameForPath(Spec.Name, Path), Target: Path, VolumeOptions }]

@@ -114,6 +114,7 @@ export const modelOrder: readonly (string | readonly string[])[] = [
   'labels',
   'deploy-notes.ts',
   'default-restart.ts',
+  'data-paths.ts',
   'anonymous-volumes.ts',
   'observed.ts',
   'stats',

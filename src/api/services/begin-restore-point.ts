@@ -127,7 +127,8 @@ function planRestorePoint(
     for (const { mount, volume, Reason: own } of uses) {
       const Reason = own ?? (lacking && `it belongs with ${lacking.mount.source}`)
       const byLabel = mount.isExcluded && { IsExcluded: true as const }
-      if (Reason) omitted.set(mount.source, { Name: mount.source, Reason, ...byLabel })
+      const byKind = findLastingReason(mount, volume) !== null && { IsNeverCopied: true as const }
+      if (Reason) omitted.set(mount.source, { Name: mount.source, Reason, ...byLabel, ...byKind })
       else if (volume?.home) {
         const { ExcludedParts } = volume.body
         copied.set(volume.id, {
@@ -165,6 +166,15 @@ function planRestorePoint(
   }
 }
 
+/** Says why no restore point has a mount of this kind. */
+function findLastingReason(mount: ClassifiedMount, volume: VolumeView | undefined): string | null {
+  if (mount.class === 'shared' || (volume && isOnSharedStorage(volume.body))) {
+    return 'it is on shared storage'
+  }
+  const isOwn = mount.class !== 'kept' || mount.isPerSlot
+  return isOwn ? 'each replica or node has data of its own' : null
+}
+
 /** Says why a restore point lacks the data of a mount. */
 function findReasonToOmit(
   context: BeginContext,
@@ -174,10 +184,8 @@ function findReasonToOmit(
 ): string | null {
   const { catalog, observed } = context.view
   if (mount.isExcluded) return excludedReason
-  if (mount.class === 'shared' || (volume && isOnSharedStorage(volume.body))) {
-    return 'it is on shared storage'
-  }
-  if (mount.class !== 'kept' || mount.isPerSlot) return 'each replica or node has data of its own'
+  const lasting = findLastingReason(mount, volume)
+  if (lasting !== null) return lasting
   if (!volume?.home) return 'it has no home yet'
 
   const home = nodeById(catalog, volume.home)

@@ -58,6 +58,7 @@ import {
 } from '../server/swarm-errors.ts'
 import { requireVersion } from '../server/version-guards.ts'
 import { withHeldRoutes } from '#manager/orchestrator/held-routes.ts'
+import { keptPathsAfter, withMountsInEffect } from './changed-mounts.ts'
 import { continueUpdate } from './continue-update.ts'
 import { keptTargetOf, withTerms } from './deploy-terms.ts'
 import { checkHttpLabel } from './check-http-label.ts'
@@ -110,7 +111,8 @@ export function draftUpdate(
   const current = old.body.Spec
   const spec = asStored({ ...submitted, Name: submitted.Name ?? current.Name })
   checkImmutableFields(current, spec)
-  return draft(isWriteBack(submitted) ? withUnsetOrder(spec, current) : spec, old, context)
+  const ordered = isWriteBack(submitted) ? withUnsetOrder(spec, current) : spec
+  return draft(withMountsInEffect(context.view.catalog, old, ordered), old, context)
 }
 
 /** Builds the service with a forced update that keeps its previous spec. */
@@ -196,10 +198,11 @@ function draft(
   const { VirtualIPs } = current?.Endpoint ?? {}
   const nowMs = context.deps.clock.nowMs()
   const keptTarget = current && context.terms && keptTargetOf(current, spec)
+  const KeptPaths = current ? keptPathsAfter(current, spec) : []
   const body: Service = {
     Spec: spec,
     ...(current === null ? {} : { PreviousSpec: keptTarget ?? current.Spec }),
-    ...(current?.KeptPaths && { KeptPaths: current.KeptPaths }),
+    ...(KeptPaths.length > 0 && { KeptPaths }),
     ...(current?.IsLongRunning && { IsLongRunning: true }),
     Endpoint: {
       Spec: endpoint,

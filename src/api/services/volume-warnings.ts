@@ -2,15 +2,15 @@
 import { withRemedy } from '#mesh/base/mesh-error.ts'
 import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
-import { dependsOn } from '#model/dependencies.ts'
-import { isJob } from '#model/jobs/job.ts'
 import { listOf } from '#model/formats/words.ts'
 import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ServiceView } from '#model/service.ts'
+import { serviceById, stackOfService, type ServiceView } from '#model/service.ts'
 import { isScaledToZero, modeView } from '#model/service-mode.ts'
 import { confirmsShared } from '#model/volumes/claims.ts'
-import { namedMountsOf, holdsVolume } from '#model/volumes/users.ts'
+import { howToLabel, howToMount } from '#model/volumes/mount-hints.ts'
+import type { ClassifiedMount } from '#model/volumes/mounts.ts'
+import { namedMountsOf, holdsVolume, volumeMountsOf } from '#model/volumes/users.ts'
 import { findOwnVolume, volumesNamed } from '#model/volumes/volume.ts'
 import { findWriterConflict, otherWritersOf } from '#model/volumes/writers.ts'
 import { findUnsatisfied } from '#model/cluster/constraint.ts'
@@ -24,25 +24,30 @@ import { losesDefault } from '#model/anonymous-volumes.ts'
  */
 export function volumeWarnings(view: ClusterView, service: ServiceView): string[] {
   const mounts = namedMountsOf(service)
-  const { Mode, UpdateConfig, RollbackConfig } = service.body.Spec
-  const mode = modeView(Mode)
+  const mode = modeView(service.body.Spec.Mode)
   const isSingle = mode.kind === 'replicated' && mode.replicas <= 1
+
+  // What the stored spec does as well has been said before.
+  const stored = serviceById(view.catalog, service.id)
+  const known = stored ? volumeMountsOf(view.catalog, stored) : []
+  const isNew = (mount: ClassifiedMount): boolean =>
+    !known.some((it) => it.source === mount.source && it.class === mount.class)
 
   const overlapping = mounts.filter(
     (it) => it.isWritable && (it.class === 'kept' || (it.class === 'shared' && isSingle)),
   )
-  const orders = [UpdateConfig?.Order, RollbackConfig?.Order]
-  const isStartFirst = orders.includes('start-first') && !losesDefault(service.body, 'start-first')
-  const warnings = mounts.flatMap(({ class: kind, source: name, target }) => {
+  const warnings = mounts.flatMap((mount) => {
+    const { class: kind, source: name } = mount
     if ((kind !== 'kept' && kind !== 'replicated') || isShared(view, name)) return []
     const home = homeOf(view, service, name)
     return [
-      ...(kind === 'replicated' ? [replicaWarning(name, target, home)] : []),
+      ...(kind === 'replicated' && isNew(mount) ? [replicaWarning(service, mount, home)] : []),
       ...(home === undefined ? [] : constraintWarnings(service, name, home)),
     ]
   })
 
-  if (isStartFirst && overlapping.length > 0 && mode.kind === 'replicated') {
+  const beginsOverlap = overlapping.some((it) => isNew(it) || !(stored && isStartFirst(stored)))
+  if (isStartFirst(service) && beginsOverlap && mode.kind === 'replicated') {
     warnings.push(
       `with start-first, the old and the new task write to volume ${listOf(overlapping.map(({ source }) => source))} at the same time, which corrupts a database. Use the order stop-first unless the program allows that`,
     )
@@ -58,25 +63,33 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
       `backups store the output of mesh.backup.dump in place of the files of ${listOf([...names])}. If it does not contain them all, list the others in mesh.backup.include, so that their files are copied`,
     )
   }
-  return [...new Set([...warnings, ...writerWarnings(view, service)])]
+  return [...new Set([...warnings, ...writerWarnings(view, service, known)])]
 }
 
-function writerWarnings({ catalog }: ClusterView, service: ServiceView): string[] {
+const isStartFirst = ({ body }: ServiceView): boolean =>
+  [body.Spec.UpdateConfig?.Order, body.Spec.RollbackConfig?.Order].includes('start-first') &&
+  !losesDefault(body, 'start-first')
+
+/** The services of one stack share a volume on purpose, so only other writers are named. */
+function writerWarnings(
+  { catalog }: ClusterView,
+  service: ServiceView,
+  known: readonly ClassifiedMount[],
+): string[] {
   if (isScaledToZero(service.mode)) return []
   const conflict = findWriterConflict(catalog, service)
   if (conflict !== null) return [withRemedy(`its tasks wait: ${conflict.reason}`, conflict.hint)]
+
+  const written = new Set(known.filter((it) => it.isWritable).map((it) => it.source))
+  const stack = stackOfService(service)
   const others = otherWritersOf(catalog, service)
-    .filter(holdsVolume)
-    .filter((other) => !runsBefore(other.service, service) && !runsBefore(service, other.service))
+    .filter((it) => holdsVolume(it) && !written.has(it.mount.source))
+    .filter((it) => !stack || stackOfService(it.service) !== stack)
   return [...Map.groupBy(others, ({ mount }) => mount.source)].map(([name, writers]) => {
     const names = listOf([...new Set(writers.map((it) => it.service.name))])
     return `volume ${name} is also written by ${names}. Two programs that write the same files corrupt a database; mount it read-only where a service only reads`
   })
 }
-
-/** Whether a job prepares the data of a service that depends on it. */
-const runsBefore = ({ body: job }: ServiceView, { body }: ServiceView): boolean =>
-  isJob(job.Spec.Mode) && dependsOn(body.Spec, job.Spec)
 
 const isShared = (view: ClusterView, name: string): boolean =>
   volumesNamed(view.catalog, name).some(({ body }) => body.IsShared) ||
@@ -99,11 +112,15 @@ function homeOf(view: ClusterView, service: ServiceView, name: string): KnownHom
   return node && { node, isOwn: own !== undefined }
 }
 
-function replicaWarning(name: string, target: string, home: KnownHome | undefined): string {
+function replicaWarning(
+  { labels }: ServiceView,
+  { source: name, target }: ClassifiedMount,
+  home: KnownHome | undefined,
+): string {
   const data = home?.isOwn
     ? `replica 1 stays with its data on ${home.node.name}, and replicas on other nodes start empty`
     : 'each node has a copy of its own, which starts empty, is not moved, and is backed up only with mesh.backup.include'
-  return `the replicas do not share volume ${name}: ${data}. Name it ${name}-{{.Task.Slot}} to keep one for each replica, or set the label mesh.volume.cache=${target} if its data may be lost`
+  return `the replicas do not share volume ${name}: ${data}. To give each replica a new volume that is kept, ${howToMount(`${name}-{{.Task.Slot}}`, target)}; if its data may be lost, ${howToLabel('mesh.volume.cache', target, labels)}`
 }
 
 function constraintWarnings(

@@ -1,6 +1,7 @@
 // Derives the job of `meshctl run` from a service: the same container, without any way for traffic to reach it.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
+import { isDataPath } from '#model/data-paths.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { quotedBraces } from '#model/container-template.ts'
@@ -12,12 +13,7 @@ import { namespaceLabel, oneOffsOf, servicesOf, type ServiceView } from '#model/
 import { isScaledToZero } from '#model/service-mode.ts'
 import { hasRun, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
-import {
-  classifyMounts,
-  isDataPath,
-  mayHoldDatabase,
-  type ClassifiedMount,
-} from '#model/volumes/mounts.ts'
+import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import { mountsOfSlots } from '#model/volumes/users.ts'
 import { findOwnVolume, volumesNamed } from '#model/volumes/volume.ts'
 
@@ -136,6 +132,10 @@ function planData(
     isPinned: local.length > 0 && homeless.length === local.length,
   }
 }
+
+/** Whether a mount writes data, or to a volume by the engine's path for it, which is never kept. */
+const mayHoldDatabase = (mount: ClassifiedMount): boolean =>
+  writesData(mount) || (mount.isWritable && mount.source.startsWith('/var/lib/docker/volumes/'))
 
 const targetsOf = (mounts: readonly ClassifiedMount[]): string[] => mounts.map((it) => it.target)
 

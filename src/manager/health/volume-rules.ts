@@ -10,7 +10,9 @@ import type { ClusterView } from '#model/observed.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
-import { howToKeep, isCachePath } from '#model/volumes/image-volumes.ts'
+import { usesByName } from '#model/volumes/users.ts'
+import { isCacheOfImage } from '#model/anonymous-volumes.ts'
+import { howToKeep, howToLabel } from '#model/volumes/mount-hints.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { membersOf } from '#model/volumes/members.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
@@ -108,7 +110,8 @@ function noteCopiedFolders(view: ClusterView): string[] {
       return []
     }
     const nodes = listOf(others.map(({ Node }) => Node))
-    return `${Name} keeps ${listOf(Services)} on ${Home}, but has files on ${nodes} too; if every node has the same data, list its mount in mesh.volume.shared`
+    const target = usesByName(view.catalog).get(Name)?.[0]?.mount.target ?? ''
+    return `${Name} keeps ${listOf(Services)} on ${Home}, but has files on ${nodes} too; if every node has the same data, ${howToLabel('mesh.volume.shared', target)}`
   })
   const more = copied.length - maxNotedFolders
   if (more <= 0) return copied
@@ -130,7 +133,7 @@ function imageVolumesOf(examination: Examination) {
       .flatMap((task) =>
         (task.body.ImageVolumes ?? []).map((path) => ({ name, labels, task, path })),
       )
-      .filter(({ path }) => !isCachePath(labels, path)),
+      .filter(({ path }) => !isCacheOfImage(labels, path)),
   )
   if (declared.length === 0) return []
 

@@ -9,6 +9,7 @@ import { trafficStateOf } from '#model/traffic/state.ts'
 import { adviseMove } from '#model/volumes/advice.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { nodesOfOtherMembers } from '#model/volumes/members.ts'
+import { howToLabel } from '#model/volumes/mount-hints.ts'
 import { classifyTaskMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { findWriterConflict } from '#model/volumes/writers.ts'
@@ -240,7 +241,7 @@ function avoidHomes(
       node.id !== home && node.availability === 'active' && suitsAll(node, [service])
     if (!home || !store.nodes().some(isOther)) return []
     const reason = `volume ${source} belongs to the first replica`
-    const hint = `add a node besides ${nameOf(store, home)}, or set mesh.volume.cache if the replicas may share it`
+    const hint = `add a node besides ${nameOf(store, home)}, or if the replicas may share it, ${howToLabel('mesh.volume.cache', mount.target, service.labels)}`
     return [(node) => (node.id === home ? { reason, hint, volumes: [source] } : null)]
   })
 }

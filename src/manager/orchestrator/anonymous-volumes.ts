@@ -11,11 +11,12 @@ import { isRollback, type ServiceView } from '#model/service.ts'
 import { isUnstarted, type TaskView } from '#model/task.ts'
 import {
   anonymousPathsOf,
+  isCacheMount,
+  isCacheOfImage,
   mayKeepAnonymous,
   mountAt,
   namedAnonymousMountsOf,
 } from '#model/anonymous-volumes.ts'
-import { isCachePath } from '#model/volumes/image-volumes.ts'
 import { homeSlotOf, keepsVolumes } from '../homes/kept-mounts.ts'
 import type { ChangeSet } from './change-set.ts'
 
@@ -96,6 +97,7 @@ function withNewPaths(
     ...anonymousPathsOf(Spec.TaskTemplate).map((Path) => ({ Path })),
     ...tasks
       .flatMap(({ body }) => body.ImageVolumes ?? [])
+      .filter((path) => !isCacheOfImage(service.labels, path))
       .map((path) => ({ Path: cleanPath(path), IsOfImage: true as const }))
       .filter(({ Path }) => mountAt(Spec.TaskTemplate, Path) === undefined),
   ]
@@ -104,7 +106,7 @@ function withNewPaths(
     !known.some((it) => it.Path === Path && (it.IsOfImage || !IsOfImage))
   // The target of a mount is a template, so a path from a node must not look like one.
   const isKeepable = ({ Path }: KeptPath): boolean =>
-    Path !== '/' && !Path.includes('{{') && !isCachePath(service.labels, Path)
+    Path !== '/' && !Path.includes('{{') && !isCacheMount(service.labels, Path)
   const added = found.filter(isNew).filter(isKeepable)
   const KeptPaths = [...new Map([...known, ...added].map((it) => [it.Path, it])).values()]
   if (added.length === 0 || KeptPaths.length > maxKeptPaths) return service

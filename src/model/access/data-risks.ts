@@ -5,6 +5,7 @@ import { nodeById, nodesOf } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
 import { effectiveSpecOf, mountAt } from '../anonymous-volumes.ts'
+import { howToAllowReplicas } from '../volumes/mount-hints.ts'
 import { classifyMounts, writesData } from '../volumes/mounts.ts'
 import { findOwnVolume, isOnSharedStorage, volumesNamed } from '../volumes/volume.ts'
 import { findUnsatisfied } from '../cluster/constraint.ts'
@@ -55,7 +56,7 @@ function replicaRisks(view: ClusterView, current: ServiceView, spec: ServiceSpec
 
     const home = nodeById(view.catalog, own.home)?.name ?? 'another node'
     const text = `further replicas of ${spec.Name} would not share the data in ${target} (${source} on ${home}), and could start empty`
-    const remedy = `keep one replica, or list ${target} in mesh.volume.shared if every node has the data, or in mesh.volume.cache if it may be lost`
+    const remedy = `keep one replica; ${howToAllowReplicas(target, spec.Labels)}`
     return dataRisk(spec, source, text, remedy)
   })
 }

@@ -13,6 +13,7 @@ import {
 } from '../labels/traffic-labels.ts'
 import type { ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
+import { howToAllowReplicas, howToLabel } from '../volumes/mount-hints.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '../volumes/mounts.ts'
 import { effectiveSpecOf } from '../anonymous-volumes.ts'
 
@@ -130,7 +131,7 @@ const needsNoWrittenVolume: Rule = (service) => {
   if (volume === undefined) return null
   return {
     why: `both versions would write to the volume ${volume.source} at once`,
-    hint: 'mount it read-only, or name it in mesh.volume.cache if its data may be lost',
+    hint: `mount it read-only; if its data may be lost, ${howToLabel('mesh.volume.cache', volume.target, service.labels)}`,
   }
 }
 
@@ -141,7 +142,7 @@ const needsNoKeptFolder: Rule = (service) => {
   if (folder === undefined || (mode.kind === 'replicated' && mode.replicas > 1)) return null
   return {
     why: `both versions would write to ${folder.source} at once`,
-    hint: `mount it read-only, or list ${folder.target} in mesh.volume.shared if every node has it and both may write`,
+    hint: `mount it read-only; if every node has it and both may write, ${howToLabel('mesh.volume.shared', folder.target, service.labels)}`,
   }
 }
 
@@ -150,7 +151,7 @@ const needsNoLocalFolder: Rule = (service) => {
   if (folder === undefined) return null
   return {
     why: `${folder.source} holds data on one node, which further tasks would lack or share`,
-    hint: `list ${folder.target} in mesh.volume.shared if every node has the data, or in mesh.volume.cache if it may be lost`,
+    hint: howToAllowReplicas(folder.target, service.labels),
   }
 }
 
@@ -175,7 +176,7 @@ const needsNoLocalVolume: Rule = ({ body }) => {
   if (volume === undefined) return null
   return {
     why: `its volume ${volume.source} holds data on one node, which further tasks would lack or share`,
-    hint: 'keep the data in another service, or name the mount in mesh.volume.cache if it may be lost',
+    hint: `keep the data in another service; if it may be lost, ${howToLabel('mesh.volume.cache', volume.target, body.Spec.Labels)}`,
   }
 }
 

@@ -1,8 +1,8 @@
 // Classifies the mounts of a service by what happens to their data when a task changes its node.
 import type { Mount } from '../container-spec.ts'
 import { expandTemplate, type TemplateContext } from '../container-template.ts'
+import { isDataPath, isSocket } from '../data-paths.ts'
 import type { ServiceSpec } from '../docker.ts'
-import { cleanPath } from '../formats/posix-path.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
 import { selectsMount } from '../labels/label-row.ts'
 import { readLabel } from '../labels/service-labels.ts'
@@ -97,33 +97,11 @@ export const classifyTaskMounts = (task: TaskView, service: ServiceView): Classi
   )
 
 /**
- * Whether a mount's source looks like the path of a socket. A socket, such as Docker's, is usually
- * mounted writable, but holds no data.
- */
-export const isSocket = (source: string): boolean => /^\/.*\.sock(?:et)?$/.test(source)
-
-const systemFolders =
-  /^\/(?:$|(?:bin|boot|dev|etc|lib|proc|run|sys|usr|var\/(?:lib\/docker|log|run))(?:\/|$))/
-
-/** Whether a path of a node can hold a service's data: it is no socket, and no part of the system. */
-export const isDataPath = (path: string): boolean =>
-  !isSocket(path) && !systemFolders.test(cleanPath(path))
-
-/**
  * Whether a mount is data: the service writes to it, and expects to find that again. Two tasks with
  * such a mount could damage each other's data.
  */
 export const writesData = (mount: ClassifiedMount): boolean =>
   mount.isWritable && mount.class !== 'disposable' && isDataPath(mount.source)
-
-const volatileFolders = /^\/(?:$|(?:dev|proc|run|sys|var\/(?:log|run))(?:\/|$))/
-
-/** Whether a mount can hold a database. Besides data, that is a folder such as `/usr/local/pgsql`, which is not kept. */
-export const mayHoldDatabase = (mount: ClassifiedMount): boolean =>
-  mount.isWritable &&
-  mount.class !== 'disposable' &&
-  !isSocket(mount.source) &&
-  !volatileFolders.test(cleanPath(mount.source))
 
 /** The volumes and paths to which a container with these expanded mounts can write. */
 export const writtenSourcesOf = (mounts: readonly Mount[]): string[] =>

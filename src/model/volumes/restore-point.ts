@@ -88,6 +88,8 @@ export interface OmittedData extends RestorePointObstacle {
   readonly Name: string
   /** A label leaves it out, or the former version has no use for it. A rollback then needs no consent. */
   readonly IsExcluded?: true
+  /** No restore point has a mount of its kind, such as shared storage. A deploy does not warn of it. */
+  readonly IsNeverCopied?: true
 }
 
 /** A rollback to a restore point. */

@@ -47,7 +47,7 @@ export async function writeOrigin(folder: string, origin: VolumeOrigin): Promise
     throw new MeshError({
       code: 'engine/refused',
       reason: `the file system of ${folder} has no extended attributes, so meshd cannot keep the image's files there current`,
-      hint: 'mount a named volume at that path, or list the path in the label mesh.volume.cache',
+      hint: 'mount a named volume there, or set `mesh.volume.cache: PATH` in deploy.labels, with its path in the container',
     })
   }
   await handle.sync()

@@ -168,7 +168,7 @@ const longMount = requiring(
       propagation: choice(...propagations),
       create_host_path: { ...flag, print: (isCreated: boolean) => isCreated && undefined },
       recursive: choice('enabled', 'disabled', 'writable', 'readonly'),
-      selinux: ignored('the mounts of a service cannot be relabelled', text),
+      selinux: text,
     }),
     volume: struct({ nocopy: flag, subpath: text, labels: pairs }),
     tmpfs: struct({ size: byteSize, mode: { ...fileMode, print: (mode: number) => mode } }),
@@ -182,7 +182,7 @@ export type ComposeMount = ShapeValue<typeof longMount> & {
   readonly isRelative?: true
 }
 
-function expandMount(short: string, at: SourcePosition, scope: FileScope): ComposeMount {
+function expandMount(short: string, at: SourcePosition): ComposeMount {
   const [source = '', target, flags = '', ...rest] = short.split(':')
   if (source === '' || target === '' || rest.length > 0) {
     reject(at, 'expected [SOURCE:]TARGET[:OPTIONS]')
@@ -193,9 +193,6 @@ function expandMount(short: string, at: SourcePosition, scope: FileScope): Compo
   const common = { source, target, read_only: options.findLast((o) => /^r[ow]$/.test(o)) === 'ro' }
   const propagation = propagations.find((each) => options.includes(each))
   const selinux = options.find((each) => /^z$/i.test(each))
-  if (selinux && /^[./~]/.test(source)) {
-    scope.diagnostics.warn(at, `ignored: the option ${selinux}, which relabels files`)
-  }
 
   const bind = { ...(propagation && { propagation }), ...(selinux && { selinux }) }
   if (/^[./~]/.test(source)) return { ...common, type: 'bind', bind }

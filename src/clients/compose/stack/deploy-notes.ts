@@ -1,10 +1,13 @@
 // What a deploy notes about a service (`model/deploy-notes.ts`), and the anonymous volumes that follow from it.
 import { withDeployNotes, type DeployChoice, type DeployNotes } from '#model/deploy-notes.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import { isInCacheFolder } from '#model/data-paths.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import {
   anonymousPathsOf,
+  isCacheMount,
   mayKeepAnonymous,
+  mountAt,
   namedAnonymousMountsOf,
 } from '#model/anonymous-volumes.ts'
 import type { Stack, StackService } from './stack.ts'
@@ -67,5 +70,20 @@ export function describeAnonymous(
       ({ Source, Target }) =>
         `mount an anonymous volume at ${Spec.Name}:${Target}: volume ${Source}`,
     )
+  })
+}
+
+/** Describes what an update does to the anonymous volumes that a service keeps, one line for each. */
+export function describeKeptPaths(current: KeptPathsOwner, spec: ServiceSpec): string[] {
+  const { Image } = current.Spec.TaskTemplate.ContainerSpec
+  const hasNewImage = Image !== spec.TaskTemplate.ContainerSpec.Image
+  return namedAnonymousMountsOf(current).flatMap(({ Source, Target }) => {
+    const isOfImage = mountAt(spec.TaskTemplate, Target) === undefined
+    const endsNow = isOfImage && hasNewImage && isInCacheFolder(Target)
+    if (endsNow || isCacheMount(spec.Labels, Target)) {
+      return `a new task gets the image's files in ${Target}; the former files stay in volume ${Source}`
+    }
+    if (!hasNewImage || !isOfImage) return []
+    return `the VOLUME ${Target} keeps what tasks have written there, also the former image's code`
   })
 }

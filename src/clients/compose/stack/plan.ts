@@ -1,5 +1,5 @@
 // Decides what a deployment changes, from a stack and the state of the cluster.
-import type { IpamConfig, ServiceSpec } from '#model/docker.ts'
+import type { IpamConfig, KeptPath, ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
 import { mapReferences } from '#model/secrets/data-reference.ts'
 import { namespaceLabel, withReplicas } from '#model/service.ts'
@@ -9,6 +9,8 @@ import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { withDefaultRestart } from './default-restart.ts'
 import { isStopOrder, withJobReruns } from './dependencies.ts'
 import { withFileAttributes } from './file-attributes.ts'
+import { warnOfHostAccess } from './host-warnings.ts'
+import { describeKeptPaths } from './deploy-notes.ts'
 import { withEarlyStops } from './early-stops.ts'
 import type { Stack, StackNetwork, StackService } from './stack.ts'
 import { scaleLabel } from '#model/labels/traffic-labels.ts'
@@ -19,6 +21,7 @@ import { describeSpecChange, specChanges, type SpecChange } from '#model/spec-ch
 export interface DeployedService {
   readonly ID: string
   readonly Spec: ServiceSpec
+  readonly KeptPaths?: readonly KeptPath[]
   readonly JobStatus?: { readonly State?: string; readonly IsOutdated?: true }
   readonly Traffic?: { readonly SpecReplicas?: number }
   readonly ServiceStatus?: { readonly RunningTasks: number } | undefined
@@ -79,6 +82,8 @@ export interface ServiceStep extends StackService {
   readonly changes: readonly SpecChange[]
   /** The names of the jobs and databases before which the service stops. */
   readonly stopsBefore?: readonly string[]
+  /** What an update does to the kept anonymous volumes, as lines of the plan. */
+  readonly volumeNotes?: readonly string[]
 }
 
 /** The changes of a deployment, in the order in which they are made. */
@@ -265,6 +270,7 @@ function planService(
   const current = state.services.find(({ Spec }) => Spec.Name === Name)
   const service = stack.isSwarmCompatible ? written : withDefaults(written, stack, current?.Spec)
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
+  warnOfHostAccess(service, current?.Spec, diagnostics)
   if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
 
   const remedy = `remove it first with \`meshctl service rm ${Name}\``
@@ -289,7 +295,8 @@ function planService(
   const ifUnchanged = needsRun ? 'rerun' : 'keep'
   // A guard that an unfinished deploy still holds goes when this one has succeeded.
   const action = changes.length > 0 || current.Deploy?.HoldsGuard ? 'update' : ifUnchanged
-  return { ...service, spec, action, id: current.ID, changes }
+  const volumeNotes = describeKeptPaths(current, spec)
+  return { ...service, spec, action, id: current.ID, changes, volumeNotes }
 }
 
 /**
@@ -346,6 +353,7 @@ export function describePlan(plan: StackPlan, { prunes }: { readonly prunes: boo
       return [
         `${action} ${modeOf(spec).endsWith('-job') ? 'job' : 'service'} ${spec.Name}`,
         ...details,
+        ...(step.volumeNotes ?? []).map((note) => `  ${note}`),
         ...(step.stopsBefore ?? []).map((name) => `  it stops before ${name}, and starts after it`),
         ...(beginsStartFirst(step) ? [startFirstNote] : []),
       ]

@@ -18,7 +18,6 @@ import { Diagnostics, reject, type SourcePosition } from '../syntax/diagnostics.
 import { withStopOrder } from './dependencies.ts'
 import { buildSecretsOf } from './builds.ts'
 import { compact, plainMap, withNamespace } from './container-spec.ts'
-import { warnOfHostAccess } from './host-warnings.ts'
 import { checkBridgeOptions, withIsolation } from './isolation.ts'
 import { toServiceSpec, type ConversionContext } from './service-spec.ts'
 import { checkNames, clusterName, serviceName } from './swarm-limits.ts'
@@ -117,7 +116,6 @@ export function toStack(context: ConversionContext): Stack | null {
       const service = byKey.get(key) ?? {}
       const isAwaited = awaited.has(key)
       const spec = diagnostics.attempt(() => toServiceSpec(key, service, isAwaited, context))
-      if (spec !== undefined) warnOfHostAccess(service, spec, diagnostics)
       return spec === undefined
         ? []
         : [{ spec, dependencies: own, isAwaited, written: service, at: positionOf(service) }]
@@ -189,12 +187,8 @@ function toNetwork(
   const problem = validateServiceName(name)
   if (problem !== null) reject(at, problem)
   if (!project.isSwarmCompatible) checkBridgeOptions(network, diagnostics)
-  if (driver === 'bridge') {
-    diagnostics.warn(
-      positionOf(network, 'driver'),
-      'an overlay network is created instead, so that it spans the nodes',
-    )
-  } else if (driver && driver !== 'overlay') {
+  // A bridge network becomes an overlay network, so that it spans the nodes.
+  if (driver && driver !== 'overlay' && driver !== 'bridge') {
     reject(
       positionOf(network, 'driver'),
       `create the ${driver} network on each node, and declare it as external`,

@@ -1,7 +1,8 @@
 // Warns of the folders that an image declares with `VOLUME`. Only the node of a task knows them.
 import { quote } from '#mesh/base/mesh-error.ts'
+import { isCacheOfImage } from '#model/anonymous-volumes.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
-import { howToKeep, isCachePath } from '#model/volumes/image-volumes.ts'
+import { howToKeep } from '#model/volumes/mount-hints.ts'
 
 /**
  * Returns a warning for each `VOLUME` that the service has since its current spec: after its first deploy,
@@ -19,7 +20,7 @@ export function imageVolumeWarnings(
   const earlier = ran.filter((task) => !current.includes(task))
 
   return [...pathsOf(current).difference(pathsOf(earlier))]
-    .filter((path) => !isCachePath(Labels, path))
+    .filter((path) => !isCacheOfImage(Labels, path))
     .map(
       (path) =>
         `${Name}: its image declares a VOLUME at ${quote(path)}, so every new task starts without the files there; to keep them, ${howToKeep(Name, Labels, path)}`,

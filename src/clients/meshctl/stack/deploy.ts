@@ -27,6 +27,7 @@ import { resolveImages } from './resolve-images.ts'
 import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { prepare, putData, readServices } from './stack-objects.ts'
+import { findSwapRisks } from './swap-risks.ts'
 import { drawTicket, redeemTicket } from './ticket.ts'
 import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
@@ -80,7 +81,11 @@ export async function deployStack(
   const { stack, state, plan, registryAuths } = planned
   const mountLines = [...loaded.mounts.lines, ...describeAnonymous(stack, state.services)]
   const hasChanges = printPlan(request, plan, mountLines)
-  const risks = [...loaded.mounts.risks, ...(await findPortRisks(session, stack, plan, state))]
+  const risks = [
+    ...loaded.mounts.risks,
+    ...(await findSwapRisks(session, stack.name, plan, state.services)),
+    ...(await findPortRisks(session, stack, plan, state)),
+  ]
   const style = { listsOn: 'out', risks } as const
   const goesOn = await checkChange(session, proposalOf(plan, prunes), options, style)
   if (!goesOn || ticket === null) return

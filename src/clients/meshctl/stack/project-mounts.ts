@@ -92,7 +92,7 @@ export function createMissingFolders({ missingFolders }: ProjectMounts): void {
 /** Finds the id of the node on which the project's folder lies, or null, and whether the caller is a releaser. */
 export async function identifyCaller(
   { client }: Session,
-  { directory }: ComposeProject,
+  { directory }: Pick<ComposeProject, 'directory'>,
 ): Promise<{ readonly node: string | null; readonly isConfined: boolean }> {
   const isSocket = (await client.http.address()).kind === 'unix'
   const query = isSocket ? { folder: directory } : {}

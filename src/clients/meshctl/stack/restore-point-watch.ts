@@ -84,8 +84,9 @@ export class RestorePointWatch {
   #show(point: RestorePointReport | null): void {
     this.point = point
     if (point === null) return
+    const unexpected = point.Omitted.filter((it) => !it.IsExcluded && !it.IsNeverCopied)
     // The text has the age of a backup, which changes with each poll.
-    const Omitted = point.Omitted.filter(({ Name }) => this.#isNew(`omitted ${Name}`))
+    const Omitted = unexpected.filter(({ Name }) => this.#isNew(`omitted ${Name}`))
     for (const text of describeOmitted({ ...point, Omitted })) this.#view.warn(text)
 
     const lacking = point.Omitted.length > 0 ? `, without ${namesOf(point.Omitted)}` : ''

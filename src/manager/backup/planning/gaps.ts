@@ -15,12 +15,12 @@ import type { SkippedMount } from '#model/responses/backups.ts'
 import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
-import { isCachePath } from '#model/volumes/image-volumes.ts'
+import { howToKeep, howToLabel } from '#model/volumes/mount-hints.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { findOwnVolume, isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
-import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
+import { effectiveSpecOf, isCacheMount, isCacheOfImage } from '#model/anonymous-volumes.ts'
 
 type GapCause = Pick<SkippedMount, 'Reason' | 'Remedy'>
 
@@ -54,7 +54,7 @@ export function skippedMountsOf(
       Service: service.name,
       Mount,
       Reason: 'its image declares a VOLUME there, which ends with its task',
-      Remedy: `save its files, and mount a named volume at ${Mount}; ${howToExclude(Mount)}`,
+      Remedy: `save its files, and ${howToKeep(service.name, service.labels, Mount)}`,
     })),
   ])
 }
@@ -85,13 +85,13 @@ export function excludedMountsOf(catalog: CatalogReader): SkippedMount[] {
   })
 }
 
-const howToExclude = (target: string): string =>
-  `if it needs no backup, list ${target} in ${backupLabel}.exclude`
+const howToExclude = ({ labels }: ServiceView, target: string): string =>
+  `if it needs no backup, ${howToLabel('mesh.backup.exclude', target, labels)}`
 
 const isLabelled = ({ labels }: ServiceView, target: string): boolean =>
   backupSettingsOf(labels).isOff ||
   selectsMount(backupSettingsOf(labels).exclude, target) ||
-  isCachePath(labels, target)
+  isCacheOfImage(labels, target)
 
 /**
  * Lists the paths at which a service's image declares a `VOLUME`, as the nodes have reported for
@@ -109,7 +109,7 @@ function dataMountsOf(catalog: CatalogReader, service: ServiceView): ClassifiedM
   const Spec = effectiveSpecOf(service.body)
   return withKeptFolders(catalog, service, classifyMounts(Spec, 1, service.id)).filter(
     (mount, index) => {
-      if (!mount.isWritable || isCachePath(service.labels, mount.target)) return false
+      if (!mount.isWritable || isCacheMount(service.labels, mount.target)) return false
       if (mount.isBind) {
         return writesData(mount) || (needsInclusion(mount) && isIncluded({ service, mount }))
       }
@@ -131,15 +131,18 @@ function explainGap(
   const { target } = mount
   const gap = (Reason: string, remedy: string): GapCause => ({
     Reason,
-    Remedy: `${remedy}; ${howToExclude(target)}`,
+    Remedy: `${remedy}; ${howToExclude(service, target)}`,
   })
-  const include = `list ${target} in the label ${backupLabel}.include`
+  const include = howToLabel('mesh.backup.include', target, service.labels)
   const volumes = volumesNamed(catalog, mount.source).filter(({ body }) =>
     body.Services.includes(service.name),
   )
 
   if (mount.class === 'disposable') {
-    return gap('it ends with its task', 'give the volume a fixed name')
+    return gap(
+      'it ends with its task',
+      `save its files, and ${howToKeep(service.name, service.labels, target)}`,
+    )
   }
   const isShared = mount.class === 'shared' || volumes.some(({ body }) => isOnSharedStorage(body))
   const hasHome = !isShared && volumes.some(({ home }) => home !== null)

@@ -13,7 +13,6 @@ import { endedAtMs, hasRun, tasksOfService, type TaskView } from '../../task.ts'
 import {
   classifyMounts,
   classifyTaskMounts,
-  isSocket,
   volumeNamePattern,
   writesData,
   type ClassifiedMount,
@@ -27,6 +26,7 @@ import {
 } from '../../volumes/volume.ts'
 import { pathInName, repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
 import { effectiveSpecOf } from '../../anonymous-volumes.ts'
+import { isDataPath, isSocket } from '../../data-paths.ts'
 
 /** One path or volume on one node. */
 export interface IncludedMount {
@@ -62,7 +62,11 @@ export const needsInclusion = (mount: ClassifiedMount): boolean =>
   (mount.isBind
     ? mount.class !== 'disposable'
     : ['per-node', 'replicated'].includes(mount.class)) &&
-  !/^\/(?:dev|proc|sys|run|var\/run)(?:\/|$)/.test(cleanPath(mount.source))
+  (isDataPath(mount.source) || !isInMemory(mount.source))
+
+/** Whether a path lies in a file system of the kernel. The label may ask for any other folder of the system. */
+const isInMemory = (path: string): boolean =>
+  /^\/(?:dev|proc|sys|run|var\/run)(?:\/|$)/.test(cleanPath(path))
 
 /** The included mounts of all slots of a service. A source that depends on the node is still a template. */
 export const includedMountsOf: (service: ServiceView) => readonly ClassifiedMount[] = memoize(

@@ -10,6 +10,7 @@ import type { Mount } from '#model/container-spec.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { anonymousPathLabel, nameForPath, rollbackLabel } from '#model/anonymous-volumes.ts'
 import { copyName } from '#model/volumes/folders.ts'
+import { howToLabel, howToMount } from '#model/volumes/mount-hints.ts'
 import { emptyFolder, syncFileSystem } from '../../copy/programs.ts'
 import { copyAside, setAside } from '../../volumes/set-aside.ts'
 import {
@@ -205,11 +206,11 @@ export class AnonymousVolumes {
 const targetsOf = ({ mounts }: MountingContainer): string[] =>
   mounts.map(({ Target }) => cleanPath(Target))
 
-const conflict = ({ Source, Target }: Mount): MeshError =>
+const conflict = ({ Source = '', Target }: Mount): MeshError =>
   new MeshError({
     code: 'engine/refused',
     reason: `the new image has other files in ${Target}, where a task has written data`,
-    hint: `to take the image's files and leave the data behind, list ${Target} in the label mesh.volume.cache; to keep the data and its old files, mount the volume ${Source} there by its name`,
+    hint: `to take the image's files and leave the data behind, ${howToLabel('mesh.volume.cache', Target)}; to keep the data and its old files, ${howToMount(Source, Target)}`,
   })
 
 /** Whether a container's mount is an anonymous volume whose folder has moved into a kept volume. */

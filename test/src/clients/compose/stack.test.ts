@@ -62,11 +62,7 @@ privileged: true`
         TmpfsOptions: { SizeBytes: 2 ** 20, Mode: 0o1777, Options: [['exec']] },
       },
     ])
-    assertMessages(
-      loaded.warnings(),
-      /control its node with privileged mode/,
-      /^1\.yml:4: services\.a\.tmpfs: ignored: nr_inodes=1/,
-    )
+    assertMessages(loaded.warnings(), /^1\.yml:4: services\.a\.tmpfs: ignored: nr_inodes=1/)
   })
 
   test('for docker stack they are dropped with a warning', () => {

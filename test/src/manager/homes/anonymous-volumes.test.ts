@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { updateChange } from '#model/catalog-object.ts'
 import { volumePlacementLabel } from '#model/cluster/cluster.ts'
 import type { ServiceSpec, TaskState } from '#model/docker.ts'
 import { withDeployNotes, type DeployChoice } from '#model/deploy-notes.ts'
@@ -146,4 +147,48 @@ test('an anonymous mount is kept for as long as the spec has it', () => {
   cluster.patchSpec('db', { TaskTemplate: { ContainerSpec: { Image: 'plain' } } })
   cluster.converge()
   assert.deepEqual(cluster.mounted, [''])
+})
+
+test('the label that makes a kept volume a cache replaces the task, once', () => {
+  const cluster = clusterWith()
+  const idOfTask = () => cluster.tasksOf('db')[0]?.id
+  const first = idOfTask()
+  cluster.patchSpec('db', { Labels: { ...deployed, 'mesh.volume.cache': '/var/db' } })
+  cluster.wait(6000)
+  const second = idOfTask()
+  assert.notEqual(second, first)
+  assert.deepEqual([cluster.mounted, cluster.homes.length], [[''], 1])
+
+  cluster.patchSpec('db', {
+    Labels: { ...deployed, 'mesh.volume.cache': '/var/db', other: 'label' },
+  })
+  cluster.wait(6000)
+  assert.equal(idOfTask(), second)
+})
+
+test("a label that a mount's source reads replaces the task", () => {
+  const mounts = [
+    { Type: 'volume', Source: 'v{{.Service.Labels.set}}', Target: '/var/db' },
+  ] as const
+  const cluster = clusterWith({ mounts, Labels: { set: '1' } })
+  const [before] = cluster.tasksOf('db')
+  cluster.patchSpec('db', { Labels: { set: '2' } })
+  cluster.wait(6000)
+  assert.equal(cluster.task(before?.id ?? '')?.isRunnable, false)
+})
+
+test('a VOLUME /tmp that release 1.3 has kept stays until the next container, and is not deleted', () => {
+  const cluster = clusterWith({ ...site, TaskTemplate: { ContainerSpec: { Image: 'plain' } } })
+  const stored = cluster.catalog.get('service', cluster.service('db').id) ?? assert.fail()
+  const KeptPaths = [{ Path: '/tmp', IsOfImage: true }] as const
+  cluster.apply([updateChange(stored, { ...cluster.service('db').body, KeptPaths })])
+  for (const task of cluster.tasksOf('db')) cluster.report(task, 'failed')
+  cluster.wait(6000)
+  cluster.patchSpec('db', { Labels: { ...site.Labels, other: 'label' } })
+  cluster.wait(6000)
+  assert.deepEqual(cluster.mounted, [nameForPath('db', '/tmp')])
+
+  cluster.redeploy('db')
+  assert.deepEqual([cluster.mounted, cluster.homes.length], [[''], 1])
+  assert.equal(cluster.service('db').rollout.order, 'start-first')
 })

@@ -101,7 +101,12 @@ test('any other sharing starts, and warns if both write', () => {
   for (const [options, warns] of others) {
     const cluster = withBoth({}, options)
     assert.equal(cluster.running.length, 2)
-    assert.match(warningsOf(cluster), warns ? /^volume data is also written by db/ : /^$/)
+    assert.equal(warningsOf(cluster), '', 'an update repeats the warning')
+
+    const created = cluster.service('renamed')
+    cluster.removeService('renamed')
+    const warnings = volumeWarnings(cluster.view, created).join()
+    assert.match(warnings, warns ? /^volume data is also written by db/ : /^$/)
   }
   const apart = withBoth({ on: 'a' }, { on: 'b' })
   assert.deepEqual([apart.running.length, warningsOf(apart)], [2, ''])

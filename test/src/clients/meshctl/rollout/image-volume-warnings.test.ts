@@ -24,7 +24,7 @@ test('the first deploy names each folder once, with the YAML that keeps it', () 
   assert.deepEqual(pathsOf(warnings), ['/var/db/new'])
   assert.match(
     warnings.join(),
-    /`- db-new:\/var\/db\/new` to the service's.*`db-new:` to the file's/,
+    /`- db-new:\/var\/db\/new` in the service's.*`db-new:` in the file's/,
   )
 })
 
@@ -39,6 +39,10 @@ test('a path in mesh.volume.cache is not named', () => {
   const tasks = [taskOf(2, ['/a', '/b'])]
   assert.deepEqual(pathsOf(warningsOf(tasks, { 'mesh.volume.cache': '/a/' })), ['/b'])
   assert.deepEqual(warningsOf(tasks, { 'mesh.volume.cache': 'all' }), [])
+})
+
+test('a VOLUME in a folder for temporary files is not named', () => {
+  assert.deepEqual(pathsOf(warningsOf([taskOf(2, ['/tmp', '/var/log/a', '/tmpl'])])), ['/tmpl'])
 })
 
 test('a path with a space stays out of the advice', () => {
