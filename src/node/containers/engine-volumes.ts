@@ -36,6 +36,13 @@ export interface AnonymousVolumeSource {
   readonly setAsideAs: string
 }
 
+/** The SQLite journals that running tasks have beside a file that they mount. They are parts of that file. */
+export interface FileJournals {
+  exist(): Promise<boolean>
+  /** Applies them to a copy of the file. The tasks must be paused since before that copy. */
+  applyTo(copy: string): Promise<void>
+}
+
 /** The named volumes of an engine. Every method fails as those of `ContainerEngine` do. */
 export interface EngineVolumes {
   /** The directory that has the engine's `volumes` folder. */
@@ -58,11 +65,13 @@ export interface EngineVolumes {
   remove(name: string): Promise<void>
   /**
    * Lists the users of any of the volumes, also those that are not tasks. A path selects the bind mounts, and the
-   * volumes with `o=bind`, at or in it.
+   * volumes with `o=bind`, at or in it. The files there have the journals of the containers that are not listed.
    *
    * @param ignored - Folders in those paths whose bind mounts do not count.
    */
   usersOf(names: readonly string[], ignored?: readonly string[]): Promise<readonly VolumeUser[]>
+  /** Returns the journals of the file at a clean path. */
+  journalsOf?(path: string): FileJournals | undefined
   /**
    * Finds files that a running task has in a volume, and that are not in `folder` as this daemon sees it.
    * It finds none if the daemon cannot see the engine's processes.

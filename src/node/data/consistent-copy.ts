@@ -79,7 +79,15 @@ export async function findStaleCopies<Copy extends FolderCopy>(
       const trusted =
         baseline && clockWatch.wasClockSet() ? { ...baseline, sinceMs: -Infinity } : baseline
       const scan = new TreeScan({ root: place.realPath, excluded: place.excluded }, trusted)
-      return { copy, scan, trusted, sinceMs: await beginBaseline(fileSystemsOf(place), clock) }
+      // Before the scan, because a journal that goes away changes its file.
+      const hasJournals = place.kind === 'file' && (await place.journals?.exist()) === true
+      return {
+        copy,
+        scan,
+        trusted,
+        hasJournals,
+        sinceMs: await beginBaseline(fileSystemsOf(place), clock),
+      }
     })
 
     const limit = new AbortController()
@@ -94,7 +102,7 @@ export async function findStaleCopies<Copy extends FolderCopy>(
 
     // After the limit, the other places are scanned again.
     const ended = limit.signal.aborted ? all.filter(({ scan }) => scan.bytes > maxBytes) : all
-    stale.push(...ended.filter(({ scan, trusted }) => !isUnchanged(scan, trusted)))
+    stale.push(...ended.filter((it) => it.hasJournals || !isUnchanged(it.scan, it.trusted)))
     rest = all.filter((it) => !ended.includes(it)).map(({ copy }) => copy)
   }
   return stale
@@ -197,6 +205,7 @@ export async function finishCopies(
         await beginChanges(copiesOf(stale), limit)
         for (const it of stale) changed.set(it.copy, narrowBaseline(it, context))
         await runCopies(stale, limit, false)
+        await forAll(copiesOf(stale), (copy) => copy.addJournals())
       },
     )
 

@@ -92,6 +92,12 @@ export class FolderCopy {
     return [...commands, pass('rest')]
   }
 
+  /** Gives the copy of a file what its paused tasks have written beside it. */
+  async addJournals(): Promise<void> {
+    const { kind, path, journals } = this.place
+    if (kind === 'file') await journals?.applyTo(fileInCopy(this.folder, path))
+  }
+
   /**
    * Returns the command that fills an empty copy faster than rsync: the kernel copies the bytes, or shares them
    * where the file system can. It cannot leave out a part, and rsync must add what has failed.

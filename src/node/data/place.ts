@@ -6,7 +6,7 @@ import { dataRemedies } from '#model/remedies.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
 import { boundFolderOf, isPlainVolume } from '../containers/engine-volumes.ts'
-import type { EngineVolumes, VolumeUser } from '../containers/engine-volumes.ts'
+import type { EngineVolumes, FileJournals, VolumeUser } from '../containers/engine-volumes.ts'
 import type { TreeParts } from '../copy/exclusions.ts'
 import { copyFault } from '../copy/programs.ts'
 import { pathKindOf, requireOutsideEngine } from '../volumes/kept-folders.ts'
@@ -37,10 +37,15 @@ export interface Place {
   readonly mounts: TreeParts
   /** It is a volume that the engine mounts from a device, so `path` has the data only while a task runs. */
   readonly isOwnDevice?: boolean
+  /** Of a `file`: the parts of it that lie in its running tasks. */
+  readonly journals?: FileJournals | undefined
 }
 
 /** The part of the engine that knows where data is. */
-export type PlaceEngine = Pick<EngineVolumes, 'dataRoot' | 'inspect' | 'findHiddenFiles'>
+export type PlaceEngine = Pick<
+  EngineVolumes,
+  'dataRoot' | 'inspect' | 'findHiddenFiles' | 'journalsOf'
+>
 
 /**
  * Describes a place without any check. Its folder may be missing.
@@ -126,7 +131,8 @@ export async function openPlace(
   }
 
   if (folder !== undefined) await requireUsableFolder(dataRoot, folder)
-  return { ...place, isOwnDevice: device !== folder }
+  const journals = place.kind === 'file' ? engine.journalsOf?.(name) : undefined
+  return { ...place, isOwnDevice: device !== folder, journals }
 }
 
 /**

@@ -157,7 +157,7 @@ export class DockerEngine implements ContainerEngine {
     this.#calls = new DockerCalls(client.docker, clock)
     this.#images = new DockerImages(this.#calls, deps)
     this.networks = new DockerNetworks(this.#owner, this.#calls)
-    this.volumes = new DockerVolumes(this.#owner, client, this.#calls)
+    this.volumes = new DockerVolumes(this.#owner, client, this.#calls, dataDir)
     this.#scoped = new ScopedNetworks(this.#calls)
     this.#resolvConfs = dataDir === undefined ? null : new ResolvConfFiles(dataDir)
     this.#deps = { ...deps, calls: this.#calls, socketPath: client.socketPath }
@@ -304,6 +304,7 @@ export class DockerEngine implements ContainerEngine {
     if (stateOf(info, null).started) return
     await this.#calls.run((signal) => this.#requireAccepting(signal))
     await this.volumes.anonymous.refresh(info)
+    await this.volumes.files?.beforeStart(info)
     await openProjectVolumes(this.volumes, (info.HostConfig.Mounts ?? []) as readonly Mount[])
 
     // A network is pruned even if containers wait to start on it.
@@ -347,7 +348,10 @@ export class DockerEngine implements ContainerEngine {
     this.#startChecks.remove(id)
     const info = await this.#findOwned(id)
     if (info === null) return
+    await this.volumes.files?.settleContainer(id)
     await this.#calls.removeContainer(id)
+    // The note of a container that has never run goes only now.
+    await this.volumes.files?.settleContainer(id)
     this.#resolvConfs?.remove(info.Config.Labels['mesh.task'] ?? '')
     await this.#scoped.release(attachmentsOf(info))
   }
@@ -358,6 +362,13 @@ export class DockerEngine implements ContainerEngine {
       this.#startChecks.remove(id)
     }
     if (info === null) return null
+    await this.volumes.files?.follow(info).catch((error: unknown) => {
+      // The next start or copy tries again, and fails with the reason.
+      this.#deps.log.warn(
+        { reason: describeFault(error) },
+        'cannot follow the files of a container',
+      )
+    })
     if (this.#deps.pausedForBackup?.has(info.Id)) info.State.Paused = false
     const state = this.#startChecks.apply(stateOf(info, null))
     if (state.running && (await this.#deps.relay?.isLost(info.Config.Labels))) {

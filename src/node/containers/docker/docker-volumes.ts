@@ -2,6 +2,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type Docker from 'dockerode'
 import QuickLRU from 'quick-lru'
+import { isInCacheFolder } from '#model/data-paths.ts'
 import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
@@ -11,6 +12,7 @@ import {
   type AnonymousVolumeSource,
   type EngineVolume,
   type EngineVolumes,
+  type FileJournals,
   type NewVolumeSettings,
   type VolumeUser,
 } from '../engine-volumes.ts'
@@ -18,6 +20,7 @@ import { findHiddenFolder } from '../task-mounts.ts'
 import type { DockerCalls } from './calls.ts'
 import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
+import { MountedFiles } from './mounted-files.ts'
 import { mayBeNameForPath } from '#model/anonymous-volumes.ts'
 import { AnonymousVolumes, isTakenOver, withTakenOverNames } from './anonymous-volumes.ts'
 
@@ -38,6 +41,8 @@ function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] 
 /** The volumes of a Docker engine. */
 export class DockerVolumes implements EngineVolumes {
   readonly anonymous: AnonymousVolumes
+  /** Null without a folder for its notes. */
+  readonly files: MountedFiles | null
   readonly #owner: ContainerOwner
   readonly #client: DockerClient
   readonly #docker: Docker
@@ -47,12 +52,17 @@ export class DockerVolumes implements EngineVolumes {
   readonly #mounts = new QuickLRU<string, RunningMounts>({ maxSize: maxCachedContainers })
   readonly #listRunning = shareReads(() => this.#calls.listContainers())
 
-  constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls) {
+  constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls, dataDir?: string) {
     this.#owner = owner
     this.#client = client
     this.#docker = client.docker
     this.#calls = calls
     this.anonymous = new AnonymousVolumes(owner, calls, this)
+    this.files = dataDir === undefined ? null : new MountedFiles(calls, dataDir)
+  }
+
+  journalsOf(path: string): FileJournals | undefined {
+    return this.files?.journalsOf(path)
   }
 
   takeOver(source: AnonymousVolumeSource): Promise<void> {
@@ -107,6 +117,8 @@ export class DockerVolumes implements EngineVolumes {
     const isFiltered = paths.length === 0 && !names.some(mayBeNameForPath)
     const filters = isFiltered ? { volume: [...names] } : {}
     const running = (await this.#calls.listContainers({ filters })).map(withTakenOverNames)
+    await this.files?.settle(paths)
+
     const users = running.filter(({ Mounts }) => isFiltered || Mounts.some(isWanted))
     return users.map((container) => ({
       id: container.Id,
@@ -142,7 +154,9 @@ export class DockerVolumes implements EngineVolumes {
 
       // No backup and no move has the files of an image's volume, so they count as those of the folder around it.
       const unkept = info.Mounts.filter((it) => !isTakenOver(it))
-      const ofImage = imageVolumesOf({ ...info, Mounts: unkept })
+      const ofImage = imageVolumesOf({ ...info, Mounts: unkept }).filter(
+        (it) => !isInCacheFolder(it),
+      )
       const targets = info.Mounts.map((it) => it.Destination).filter((it) => !ofImage.includes(it))
       for (const { Destination: target } of info.Mounts.filter(isWanted)) {
         const spec = info.HostConfig.Mounts?.find(
