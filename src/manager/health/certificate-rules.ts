@@ -3,6 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { reportCertificates } from '#model/certificates/certificate-report.ts'
 import type { CertificateReport } from '#model/certificates/certificate-report.ts'
 import { legoRemedies } from '#model/certificates/lego-problem.ts'
+import { isLocalhostName } from '#model/certificates/localhost.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
 import { nodesWithKeyType, oldKeyType } from '#model/cluster/node-versions.ts'
 import { latestUsersOf, lifetimeMsOf, renewalCommand } from '#model/cluster/user.ts'
@@ -83,9 +84,25 @@ function checkCertificates(examination: Examination): Finding[] {
       checkRenewal(examination, "the node's certificate", observation.certificate),
     ),
     ...checkEdgeCertificates(examination.edgeCertificates, nowMs),
+    ...checkSelfSigned(examination.edgeCertificates),
     ...checkLego(examination),
     ...expiries.flatMap((expiry) => checkExpiry(expiry, nowMs)),
   ]
+}
+
+/** Reports the sites for which no certificate can be ordered, grouped by the reason. No CA serves `localhost`. */
+function checkSelfSigned(certificates: readonly CertificateReport[]): Finding[] {
+  // An own default certificate takes the place of the self-signed one.
+  if (certificates.some(({ IsDefault }) => IsDefault)) return []
+  const affected = certificates.filter(
+    ({ Status, Names }) => Status === 'none' && !Names.every(isLocalhostName),
+  )
+  return [...Map.groupBy(affected, ({ LastError = '' }) => LastError)].map(([why, group]) => ({
+    severity: 'warning',
+    what: `the edge has only a self-signed certificate for ${listOf(group.flatMap(({ Names }) => Names))}`,
+    why,
+    hint: 'let the edge order a certificate, or add your own with `meshctl cert add`',
+  }))
 }
 
 /** Reports the managers that could not order a certificate as the leader, because their lego fails. */

@@ -12,8 +12,10 @@ import {
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf, withCause } from '#model/formats/words.ts'
 import { startWatcherCommand } from '#model/edge/settings.ts'
+import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { servicesOf } from '#model/service.ts'
 import { asArgument, checkEachNode, distinct, gapOf, type DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
 import { maxListenDelayMs } from './service-rules.ts'
@@ -30,6 +32,7 @@ export const routesCheck: DoctorCheck = {
   name: 'routes',
   findings: (examination, { down }) => [
     ...checkSwitch(examination),
+    ...checkEdgeIsOff(examination),
     ...unservedFindings(examination, down.size > 0, 'route'),
     ...checkFormerPorts(examination),
     ...checkRoutes(examination),
@@ -59,6 +62,15 @@ export const routesCheck: DoctorCheck = {
     if (routes.count === 0) return { skipped: 'the edge has no route' }
     return `${countOf(routes.count, 'route')}${edgeNodes.length > 0 ? ` on ${listOf(edgeNodes)}` : ''}`
   },
+}
+
+/** Reports the services with `mesh.route` while the edge is off. Traefik's labels may be meant for a Traefik. */
+function checkEdgeIsOff({ view: { catalog }, hasQuorum }: Examination): Finding[] {
+  if (hasQuorum === null || storedEdgeSettings(catalog).Enabled) return []
+  const sites = servicesOf(catalog).filter(({ labels }) => labels[routeLabel] !== undefined)
+  if (sites.length === 0) return []
+  const what = `the edge is off, so nothing serves the routes of ${listOf(namesOf(sites))}`
+  return [finding(what, 'run `meshctl edge enable`')]
 }
 
 /** Reports the sites that work only until their tasks restart, because a change has named a closed port. */
