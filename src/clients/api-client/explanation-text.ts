@@ -178,6 +178,11 @@ const resultLines = (explanation: ApiRouteExplanation): string[] => [
 
 function describeOutcome({ Outcome, Upstream }: ApiRouteExplanation): string {
   const receiver = `${Upstream?.ServiceName}${Upstream?.IsAsleep ? ' wakes, and' : ''}`
+  const isPassedOn = Outcome.Kind === 'forward' || Outcome.Kind === 'relay'
+  if (isPassedOn && Upstream?.Tasks.length === 0 && !Upstream.IsAsleep) {
+    return `the client gets an error, because no task of ${Upstream.ServiceName} is ready at that port`
+  }
+
   switch (Outcome.Kind) {
     case 'forward':
       return `${receiver} gets the request for ${Outcome.Target}`
