@@ -42,7 +42,12 @@ export const getNodeUsage: ApiHandler<'GET /mesh/stats/nodes/{}/usage'> = async 
     only: node.id,
   })
   const [report = sumPeaks([])] = reports.values()
-  sendJson(request, 200, { StepSeconds, ...report, Missing: missing })
+  sendJson(request, 200, {
+    AtMs: context.deps.clock.nowMs(),
+    StepSeconds,
+    ...report,
+    Missing: missing,
+  })
 }
 
 /** `GET /mesh/stats/services/{id or name}/usage`: the last day of a service, summed over all nodes. */
@@ -57,6 +62,7 @@ export const getServiceUsage: ApiHandler<'GET /mesh/stats/services/{}/usage'> = 
   const history = await context.fanOut.queryShared(
     { path, schema, local: () => localPeaks(context, service) },
     ({ reports, missing }) => ({
+      AtMs: context.deps.clock.nowMs(),
       StepSeconds,
       ...sumPeaks([...reports.values()]),
       Partial: [...reports].flatMap(([id, { RecordedSeconds = Infinity }]) => {
@@ -89,5 +95,9 @@ function sumPeaks(reports: readonly UsagePeaks[]): UsagePeaks {
     })
     return { Total, Largest: [] }
   }
-  return { Cpus: seriesOf('Cpus'), MemoryBytes: seriesOf('MemoryBytes') }
+  const RecordedSeconds = Math.max(
+    0,
+    ...reports.map((it) => it.RecordedSeconds ?? usageSteps * StepSeconds),
+  )
+  return { Cpus: seriesOf('Cpus'), MemoryBytes: seriesOf('MemoryBytes'), RecordedSeconds }
 }

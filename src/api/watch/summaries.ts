@@ -3,6 +3,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { capacityOf } from '#manager/allocator/address-space.ts'
+import { failingTaskIds } from '#manager/health/service-rules.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { describePathsTo } from '#model/diagnosis/paths.ts'
 import type {
@@ -98,6 +99,7 @@ const tasksPerSlice = 250
 export function* summarizeService(
   object: StoredObject,
   view: ClusterView,
+  nowMs: number,
 ): Generator<void, ServiceSummary> {
   const { catalog } = view
   const service = serviceView(object)
@@ -111,6 +113,8 @@ export function* summarizeService(
     if (!needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? ''))) UpToDateTasks++
   }
 
+  const FailingTasks = failingTaskIds(view, service, nowMs)
+  const { Replicas } = body.Spec.Mode?.Replicated ?? {}
   return {
     ID: service.id,
     Name: service.name,
@@ -122,7 +126,9 @@ export function* summarizeService(
     UpToDateTasks,
     UpdateStatus: apiUpdateStatus(body),
     ...(isRollback(body) && !body.UpdateStatus?.Cause && { IsManualRollback: true }),
+    ...(FailingTasks.length > 0 && { FailingTasks }),
     IsStopped: service.mesh.isStopped,
+    ...(service.mesh.isStopped && Replicas !== undefined && { StoppedReplicas: Replicas }),
     ...summarizeTraffic(catalog, service),
     CanRollBack: body.PreviousSpec !== undefined,
     Ports: serving.ports.map((port) => summarizePort(port, serving)),

@@ -15,6 +15,7 @@ export interface WatchInput {
   readonly view: ClusterView
   readonly leader: NodeId | null
   readonly cluster: ClusterSummary
+  readonly nowMs: number
 }
 
 /** One event, whose objects are rendered as they are read. */
@@ -42,6 +43,8 @@ export class WatchCursor {
   readonly #sent = new Map<string, string>()
   /** Task id → service id, so that a removed task changes the counts of its service. */
   readonly #serviceOfTask = new Map<string, string>()
+  /** The ids of the services with failing tasks. They recover by time alone, without any change. */
+  readonly #failing = new Set<string>()
   #catalog: Revision<ObjectRef> | undefined
   #observed: Revision<ObservedKey> | undefined
   #leader: NodeId | null = null
@@ -71,7 +74,10 @@ export class WatchCursor {
     return { name: 'snapshot', items: this.#render(input, all) }
   }
 
-  *#render({ view, leader, cluster }: WatchInput, candidates: Candidates): PendingEvent['items'] {
+  *#render(
+    { view, leader, cluster, nowMs }: WatchInput,
+    candidates: Candidates,
+  ): PendingEvent['items'] {
     const { catalog } = view
     const { services, tasks, removed } = candidates
     yield ['Cluster', this.#ifChanged(cluster)]
@@ -110,12 +116,14 @@ export class WatchCursor {
       if (wasSent) yield ['Removed', JSON.stringify(id)]
     }
 
-    for (const id of services) {
+    for (const id of services.union(this.#failing)) {
+      this.#failing.delete(id)
       const object = catalog.get('service', id)
       if (object === undefined || serviceView(object).body.OneOff) continue
-      const steps = summarizeService(object, view)
+      const steps = summarizeService(object, view, nowMs)
       let step = steps.next()
       for (; step.done !== true; step = steps.next()) yield ['Services', null]
+      if (step.value.FailingTasks) this.#failing.add(id)
       yield ['Services', this.#ifChanged(step.value)]
     }
   }

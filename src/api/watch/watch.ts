@@ -45,7 +45,7 @@ function readInput({ deps }: ApiContext): WatchInput {
   const { clusterId: ID, self: NodeID } = deps.node
   const { leader } = deps.node.leader()
   const cluster = { ID, NodeID, Version: deps.version, HasQuorum: leader !== null }
-  return { view: deps.view(), leader, cluster }
+  return { view: deps.view(), leader, cluster, nowMs: deps.clock.nowMs() }
 }
 
 const listFields = ['Nodes', 'Services', 'Networks', 'Tasks', 'Removed'] as const

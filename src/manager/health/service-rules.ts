@@ -82,8 +82,11 @@ const maxStartMs = 10 * 60_000
  */
 const assignmentMs = 10_000
 
+const isLasting = ({ mode }: ServiceView): boolean =>
+  mode.kind === 'replicated' || mode.kind === 'global'
+
 const lastingServices = ({ catalog }: ClusterView): ServiceView[] =>
-  servicesOf(catalog).filter(({ mode }) => mode.kind === 'replicated' || mode.kind === 'global')
+  servicesOf(catalog).filter(isLasting)
 
 /**
  * Reports the services whose tasks fail or cannot be placed, as a notification would. A service
@@ -267,14 +270,25 @@ interface SlotFailure {
 
 const isSteady = ({ state, body }: TaskView): boolean => state === 'running' && !body.Restarts
 
+/** Groups tasks by their slots, or returns no slot if all tasks are steady. */
+const unsteadySlots = (tasks: readonly TaskView[]): TaskView[][] =>
+  tasks.every(isSteady) ? [] : [...Map.groupBy(tasks, (it) => it.slot || it.node).values()]
+
+/** Returns the id of the newest task of each slot for which the doctor calls a service failing. */
+export function failingTaskIds(view: ClusterView, service: ServiceView, nowMs: number): string[] {
+  if (!isLasting(service) || isScaledToZero(service.mode)) return []
+  return unsteadySlots(slotTasksOf(view, service))
+    .filter((slot) => typeof healthOfSlot({ view, nowMs }, service, slot) !== 'string')
+    .flatMap((slot) => newestFirst(slot)[0]?.id ?? [])
+}
+
 function failing(
   context: ServiceContext,
   service: ServiceView,
   tasks: readonly TaskView[],
 ): Verdict | null {
   const { id, name } = service
-  const slots = tasks.every(isSteady) ? [] : Map.groupBy(tasks, (it) => it.slot || it.node).values()
-  const healths = Array.from(slots, (slot) => healthOfSlot(context, service, slot))
+  const healths = unsteadySlots(tasks).map((slot) => healthOfSlot(context, service, slot))
   const failure = healths.find((health) => typeof health !== 'string')
   if (failure === undefined) {
     const paused = pausedTask(context.view, service, tasks)
@@ -416,7 +430,7 @@ function notServing(
 }
 
 function healthOfSlot(
-  { view, nowMs }: ServiceContext,
+  { view, nowMs }: Pick<ServiceContext, 'view' | 'nowMs'>,
   service: ServiceView,
   slot: readonly TaskView[],
 ): SlotHealth {

@@ -86,6 +86,10 @@ export interface ServiceSummary {
   readonly IsManualRollback?: true
   /** Whether `meshctl service stop` has stopped the service. */
   readonly IsStopped: boolean
+  /** The replicas that a stopped, replicated service gets when it starts. */
+  readonly StoppedReplicas?: number
+  /** The id of the newest task of each slot that the doctor calls failing, as in a crash loop. */
+  readonly FailingTasks?: readonly string[]
   /**
    * The state of the service's canary, and whether it sleeps. Present if
    * `GET /services/{id}/traffic` has more to show.

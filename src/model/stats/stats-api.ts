@@ -261,15 +261,17 @@ export interface UsageSeries {
 
 /** The last day of each figure of `UsageStats`. */
 export interface UsagePeaks extends Readonly<Record<keyof UsageStats, UsageSeries>> {
-  /** Only in a node's report of a service: the time since that node's first sample. */
+  /** The time since the node's first sample. In a sum, the longest such time. */
   readonly RecordedSeconds?: number | undefined
 }
 
 /**
  * `GET /mesh/stats/nodes/{id or name}/usage` and `GET /mesh/stats/services/{id or name}/usage`: the
- * CPU and memory of the last day. The last step includes the time of the response.
+ * CPU and memory of the last day. Steps begin at multiples of their length.
  */
 export interface DailyUsage extends UsagePeaks {
+  /** The time of the response, in milliseconds since the epoch. It lies in the last step. */
+  readonly AtMs: number
   readonly StepSeconds: number
   /** Of a service: the nodes whose history is shorter than a day, because it begins with their daemon. */
   readonly Partial?: readonly { readonly Name: string; readonly RecordedSeconds: number }[]

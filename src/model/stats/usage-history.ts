@@ -63,17 +63,22 @@ class PeakRing {
 type UsageSubject = Pick<NamedUsage, 'Kind' | 'Name'>
 
 const keyOf = ({ Kind, Name }: UsageSubject): string => `${Kind}/${Name}`
-const stepAt = (atMs: number): number => Math.floor(atMs / usageStepMs)
 
 /** Keeps the peaks of the machine, and of each service and container on it. Times are monotonic. */
 export class UsageHistory {
   readonly #machine = new PeakRing()
   readonly #subjects = new Map<string, UsageSubject & { readonly ring: PeakRing }>()
+  readonly #offsetMs: number
   #firstAtMs: number | null = null
+
+  /** @param offsetMs - The wall clock minus the monotonic one. With it, the steps of all nodes begin together. */
+  constructor(offsetMs = 0) {
+    this.#offsetMs = offsetMs
+  }
 
   /** Adds one sample. If the history is full, it forgets the subjects that ended first. */
   add(atMs: number, machine: UsageStats | null, usages: readonly NamedUsage[]): void {
-    const step = stepAt(atMs)
+    const step = this.#stepAt(atMs)
     this.#firstAtMs ??= atMs
     if (machine !== null) this.#machine.add(step, machine)
 
@@ -101,7 +106,7 @@ export class UsageHistory {
 
   /** Returns the machine's day, with the three users that had the highest peaks. */
   ofMachine(nowMs: number): UsagePeaks {
-    const step = stepAt(nowMs)
+    const step = this.#stepAt(nowMs)
     const seriesOf = (figure: keyof UsageStats): UsageSeries => {
       const largest = largestUsers([...this.#subjects.values()], ({ ring }) =>
         ring.highest(figure, step),
@@ -114,16 +119,24 @@ export class UsageHistory {
         })),
       }
     }
-    return { Cpus: seriesOf('Cpus'), MemoryBytes: seriesOf('MemoryBytes') }
+    return this.#peaksOf(seriesOf, nowMs)
   }
 
   /** Returns the day of a service's tasks on this node. Its lists are empty if there was none. */
   ofService(Name: string, nowMs: number): UsagePeaks {
     const ring = this.#subjects.get(keyOf({ Kind: 'service', Name }))?.ring
     const seriesOf = (figure: keyof UsageStats): UsageSeries => ({
-      Total: ring?.series(figure, stepAt(nowMs)) ?? [],
+      Total: ring?.series(figure, this.#stepAt(nowMs)) ?? [],
       Largest: [],
     })
+    return this.#peaksOf(seriesOf, nowMs)
+  }
+
+  #stepAt(atMs: number): number {
+    return Math.floor((atMs + this.#offsetMs) / usageStepMs)
+  }
+
+  #peaksOf(seriesOf: (figure: keyof UsageStats) => UsageSeries, nowMs: number): UsagePeaks {
     const RecordedSeconds = Math.round((nowMs - (this.#firstAtMs ?? nowMs)) / 1000)
     return { Cpus: seriesOf('Cpus'), MemoryBytes: seriesOf('MemoryBytes'), RecordedSeconds }
   }

@@ -41,7 +41,7 @@ interface RecordedUsage {
 
 /** Samples CPU and memory once a minute into a history, and notices stalls and shortages of memory. */
 export class UsageRecorder {
-  readonly history = new UsageHistory()
+  readonly history: UsageHistory
   readonly #deps: SamplerDeps
   readonly #sampler: Pick<UsageSampler, 'sample' | 'readMemory'>
   readonly #overloads = new OverloadTracker()
@@ -50,6 +50,7 @@ export class UsageRecorder {
   #checksSinceSample = 0
 
   constructor(deps: SamplerDeps, sampler: Pick<UsageSampler, 'sample' | 'readMemory'>) {
+    this.history = new UsageHistory(deps.clock.nowMs() - deps.clock.monotonicMs())
     this.#deps = deps
     this.#sampler = sampler
   }

@@ -97,10 +97,12 @@ const background = (): Promise<string> =>
 
 test('the first page and the map name a slow replica and a shadowed route', async () => {
   const panel = page.getByRole('group', { name: 'Need attention' })
-  await panel.getByRole('row', { name: 'store.test/cart Shadowed by store' }).waitFor()
+  await panel.getByRole('row', { name: /^store.test\/cart \S+ Shadowed by store/ }).waitFor()
   await eventually(async () => {
     await visit('store.test')
-    assert.ok(await panel.getByRole('row', { name: 'store.test Slow replica store.2' }).isVisible())
+    assert.ok(
+      await panel.getByRole('row', { name: 'store.test store Slow replica store.2' }).isVisible(),
+    )
   }, 60_000)
 
   await showPage(page, '#/map', 'Map')
@@ -213,6 +215,16 @@ test('the log of a crash loop has its first failure', async () => {
 
   await showPage(page, '#/services/loop/logs', 'loop')
   await page.getByRole('log').getByText('run 1', { exact: true }).waitFor()
+
+  // That task is removed by now, and its log can still be chosen.
+  const source = page
+    .getByRole('log')
+    .locator('div', { hasText: /run 1$/ })
+    .locator('.log-source')
+  const label = `${await source.textContent()} (removed)`
+  await page.getByLabel('Task whose log is shown').selectOption({ label })
+  await page.getByRole('log').getByText('run 7', { exact: true }).waitFor({ state: 'detached' })
+  await page.getByRole('log').getByText('run 1', { exact: true }).waitFor()
   await showPage(page, '#/', 'Cluster')
   await run('service rm loop')
 })
@@ -232,7 +244,7 @@ test('idle services do not hide an outage, and a link lists the services to chec
   await page.getByRole('row', { name: /^a6.test.*Scaled to 0/ }).waitFor()
   await showPage(page, '#/', 'Cluster')
   const panel = page.getByRole('group', { name: 'Need attention' })
-  await panel.getByRole('row', { name: 'z.test No ready task broken' }).waitFor()
+  await panel.getByRole('row', { name: 'z.test broken No ready task' }).waitFor()
   await panel.getByRole('row', { name: 'failing Failing' }).waitFor()
   assert.equal(await panel.getByText(/^a\d/).count(), 0)
 
@@ -257,6 +269,11 @@ test('a service that was rolled back says why, and a stopped service starts', as
   await run('service update -d --args false undone')
   await page.getByText('Rolled back', { exact: true }).waitFor()
   await page.locator('.notice', { hasText: /The last update failed.*exit/ }).waitFor()
+  await page.getByRole('link', { name: 'See the log of that task' }).click()
+  await page
+    .getByRole('option', { name: /^Task \d \(failed/, selected: true })
+    .waitFor({ state: 'attached' })
+  await showPage(page, '#/services/undone', 'undone')
 
   await run('service restart -d undone')
   await page.getByText('The last update failed').waitFor({ state: 'detached' })
@@ -264,7 +281,16 @@ test('a service that was rolled back says why, and a stopped service starts', as
   await run('service stop undone')
   await page.getByRole('button', { name: 'Start', exact: true }).click()
   assert.equal(await page.getByRole('button', { name: /Scale|Restart/ }).count(), 0)
+  await page.getByText('It starts with 2 replicas').waitFor()
+
+  // The dialog stays while its request is under way.
+  const { promise: released, resolve: release } = Promise.withResolvers<void>()
+  await page.route('**/start', (route) => released.then(() => route.continue()), { times: 1 })
   await page.getByRole('dialog').getByRole('button', { name: 'Start' }).click()
+  await page.getByRole('button', { name: 'Sending…' }).waitFor()
+  for (let count = 0; count < 3; count++) await page.keyboard.press('Escape')
+  assert.ok(await page.getByRole('dialog').isVisible())
+  release()
   await page.getByText('2/2 running').waitFor()
   await run('service rm undone')
 })

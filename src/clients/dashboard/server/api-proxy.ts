@@ -22,6 +22,7 @@ const anyOf = (...patterns: string[]): RegExp => new RegExp(`^/(?:${patterns.joi
 const documents = [
   'GET /mesh/access',
   'GET /mesh/addresses',
+  'GET /mesh/backup-targets',
   'GET /mesh/backups',
   'GET /mesh/backups/gaps',
   'GET /mesh/calls',

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import type { ServiceSpec } from '#model/docker.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
-import { runsOnChange } from '#model/jobs/job.ts'
+import { isJob, runsOnChange } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { scaleLabel, trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
@@ -149,10 +149,23 @@ async function rollBack(
   const { offer, omitted = [] } = (await findRestorePoint(client, service)) ?? {}
   const runsJob = runsOnChange(step.target, Spec) && !isStopped(Spec.Labels)
   const rerun = runsJob ? ['the earlier version of the job runs at once'] : []
+  // A restart is no setting, so the changes do not show it.
+  const isBeforeRestart =
+    (step.target.TaskTemplate.ForceUpdate ?? 0) !== (Spec.TaskTemplate.ForceUpdate ?? 0)
+  const replacement =
+    isBeforeRestart && !isJob(Spec.Mode)
+      ? ['every task is replaced, because the service was restarted since']
+      : []
   const Plan: ActionPlan = {
     ...checked,
     Changes: [...step.changes.map(describeSpecChange), ...checked.Changes],
-    Warnings: [...rerun, ...describeEndangeredData([step]), ...omitted, ...checked.Warnings],
+    Warnings: [
+      ...rerun,
+      ...replacement,
+      ...describeEndangeredData([step]),
+      ...omitted,
+      ...checked.Warnings,
+    ],
     ...(offer && { RestorePoint: offer }),
   }
   return { Plan }

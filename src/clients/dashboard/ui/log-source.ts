@@ -11,11 +11,17 @@ const maxDownloadBytes = 128 * 1024 * 1024
 export interface ChosenLog {
   /** `/services/ID` or `/tasks/ID`. */
   readonly path: string
+  /** The id of a removed task whose lines alone are wanted. Only its service's log has them. */
+  readonly removedTask?: string | undefined
   /** How far the log reaches back. Null for all that the nodes have kept. */
   readonly maxAgeMs: number | null
   /** Returns the name of the task that wrote a line. */
   readonly sourceOf: (line: ShownLogLine) => string
 }
+
+/** Whether a line of a log's stream belongs to the chosen log. */
+export const isChosenLine = ({ removedTask }: ChosenLog, { taskId }: ShownLogLine): boolean =>
+  removedTask === undefined || taskId === removedTask
 
 /** Returns the path and the query of a log's stream. */
 export function logTarget(
@@ -61,7 +67,13 @@ export async function downloadLog(
 
   const format = (line: ShownLogLine): string =>
     `${new Date(line.atMs).toJSON()} ${log.sourceOf(line)} ${line.text}\n`
-  saveFile(fileName, lines.map(format).join(''))
+  saveFile(
+    fileName,
+    lines
+      .filter((line) => isChosenLine(log, line))
+      .map(format)
+      .join(''),
+  )
 }
 
 function saveFile(name: string, text: string): void {

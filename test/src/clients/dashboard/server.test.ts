@@ -311,6 +311,7 @@ test('scales, restarts and rolls back, and keeps the rest of the spec', async ()
   await act('scale', { Replicas: 4 })
   const { Plan } = await act('rollback')
   assert.match(Plan?.Changes.join() ?? '', /^~ Replicas: 4 → \d$/)
+  assert.match(Plan?.Warnings.join() ?? '', /every task is replaced/)
   assert.equal((await act('rollback', { Confirmed: Plan?.ID })).status, 200)
 
   const tooLong = { Replicas: 1, more: 'a'.repeat(1024) }

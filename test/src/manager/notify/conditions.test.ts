@@ -1,7 +1,7 @@
 // What is reported, when it is over, and what is routine.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { failingServices } from '#manager/health/service-rules.ts'
+import { failingServices, failingTaskIds } from '#manager/health/service-rules.ts'
 import { putOrder } from '#model/certificates/acme-order.ts'
 import { edgeId } from '#model/cluster/edge.ts'
 import type { ServiceSpec, TaskSpec, TaskState } from '#model/docker.ts'
@@ -187,6 +187,25 @@ test('crashes every few minutes are one alert, which quotes no output', async ()
   assert.equal(lastEvent(cluster)?.detail, '"non-zero exit (137), unhealthy"')
   await cluster.jump(600)
   await expectEvents(cluster, 'Resolved: Service web keeps crashing')
+})
+
+test('a crash every 100 s is failing all the time: in alerts, in the doctor and in the dashboard', async () => {
+  const cluster = await withService()
+  const verdicts = (): number[] => {
+    const { view, nowMs } = cluster
+    const findings = failingServices(examinationOf({ view, nowMs }))
+    return [findings.length, failingTaskIds(view, cluster.service('web'), nowMs).length]
+  }
+  for (let crash = 1; crash <= 6; crash++) {
+    endTasks(cluster, 'failed', 'task: non-zero exit (1)')
+    for (let step = 0; step < 5; step++) {
+      await cluster.run(20)
+      if (crash > 3) assert.deepEqual(verdicts(), [1, 1])
+    }
+  }
+  assert.deepEqual(cluster.take().flat(), ['Service web keeps crashing'])
+  await cluster.run(120)
+  assert.deepEqual(verdicts(), [0, 0])
 })
 
 test('tasks that exit with 0 are a problem only in a tight loop', async () => {

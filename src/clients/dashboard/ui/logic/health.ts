@@ -142,7 +142,7 @@ function healthOfReplicas(
   const { RunningTasks: running, DesiredTasks: desired } = service
   const update = service.UpdateStatus?.State
 
-  const isFailing = failingSlots(service, tasks, nowMs).length > 0
+  const isFailing = failingSlots(service, tasks).length > 0
   if (running === 0 && desired > 0) {
     return { tone: 'bad', text: isFailing ? 'Failing' : 'Not running' }
   }

@@ -29,6 +29,8 @@ export interface PageLocation {
   /** The object of the section whose page it is, such as a service. */
   readonly name?: string
   readonly tab?: ServiceTab
+  /** The id of the task whose log a service's page shows first. */
+  readonly task?: string
   /** The text with which the page's search starts. */
   readonly search?: string
 }
@@ -42,8 +44,9 @@ export function parseLocation(hash: string): PageLocation {
   if (second === '') return { section, ...(search && { search }) }
 
   const tab = serviceTabs.find(({ name }) => name === third)?.name
+  const task = new URLSearchParams(query).get('task')
   try {
-    return { section, name: decodeURIComponent(second), ...(tab && { tab }) }
+    return { section, name: decodeURIComponent(second), ...(tab && { tab }), ...(task && { task }) }
   } catch {
     return { section }
   }
@@ -59,13 +62,17 @@ export const mapHref = (name: string): string => `#/map/${encodeURIComponent(nam
 export const serviceHref = (name: string, tab: ServiceTab = 'overview'): string =>
   `#/services/${encodeURIComponent(name)}${tab === 'overview' ? '' : `/${tab}`}`
 
+/** Returns the address of a task's log. The task may have been removed. */
+export const taskLogHref = (service: string, task: string): string =>
+  `${serviceHref(service, 'logs')}?task=${encodeURIComponent(task)}`
+
 /** Returns the address of a route's page. Routers of different protocols may have the same name. */
 export const routeHref = (name: string, protocol = 'http'): string =>
   `#/routes/${encodeURIComponent(protocol === 'http' ? name : `${protocol}/${name}`)}`
 
 /** Removes `user:password@` from a URL. Without a scheme it needs the colon, because `web@file` names a route. */
 export const withoutCredentials = (url: string): string =>
-  url.replace(/^(?:(\s*https?:\/\/)[^\s/?#]*|[^\s/?#:]*:[^\s/?#]*)@/i, '$1')
+  url.replace(/^(?:(\s*(?:http|ws)s?:\/\/)[^\s/?#]*|[^\s/?#:]*:[^\s/?#]*)@/i, '$1')
 
 /** Returns the address of a section with a text in its search. A password stays out of the browser's history. */
 export const searchHref = (section: PageLocation['section'], text: string): string =>

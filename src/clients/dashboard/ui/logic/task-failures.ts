@@ -3,14 +3,11 @@ import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 
 /** A slot whose tasks end by themselves. */
 export interface FailingSlot {
-  /** The slot's latest task that ended by itself. */
+  /** The slot's latest task that ended by itself, or its newest task if the history has none. */
   readonly failed: TaskSummary
   /** The task that replaces `failed`, unless the orchestrator has given up. */
   readonly current: TaskSummary | undefined
 }
-
-/** How long a task must run after repeated failures to count as recovered. */
-const recoveryMs = 60_000
 
 /**
  * Whether a task has ended by itself. An exit with 0 counts, because a service's task is restarted
@@ -20,16 +17,15 @@ const hasExited = ({ State }: TaskSummary): boolean =>
   State === 'failed' || State === 'rejected' || State === 'complete'
 
 /**
- * Lists the slots whose last task failed and has no running successor, and those that failed twice
- * in a row and run only since a moment. Jobs report their failures themselves.
+ * Lists the slots whose last task failed and has no running successor, and those that the doctor
+ * calls failing. Jobs report their failures themselves.
  */
 export function failingSlots(
   service: ServiceSummary,
   tasks: readonly TaskSummary[],
-  nowMs: number,
 ): FailingSlot[] {
   if (service.IsStopped || service.Mode.endsWith('-job')) return []
-  if (!tasks.some(hasExited)) return []
+  if (!tasks.some(hasExited) && !service.FailingTasks) return []
 
   const isDegraded = service.RunningTasks < service.DesiredTasks
   const slots = Map.groupBy(tasks, ({ Slot, NodeID }) => Slot ?? NodeID)
@@ -38,20 +34,23 @@ export function failingSlots(
     if (newest === undefined) return []
     if (hasExited(newest)) return isDegraded ? { failed: newest, current: undefined } : []
 
-    const [failed, before] = earlier
-    if (failed === undefined || !hasExited(failed)) return []
     if (newest.DesiredState === 'shutdown' || newest.DesiredState === 'remove') return []
-    const isLooping =
-      before !== undefined &&
-      hasExited(before) &&
-      nowMs - failed.UpdatedAtMs < recoveryMs &&
-      failed.UpdatedAtMs - before.UpdatedAtMs < 10 * recoveryMs
-    return newest.State !== 'running' || isLooping ? { failed, current: newest } : []
+    const failed = earlier.slice(0, 1).find(hasExited)
+    if (service.FailingTasks?.includes(newest.ID)) {
+      return { failed: failed ?? newest, current: newest }
+    }
+    return failed && newest.State !== 'running' ? { failed, current: newest } : []
   })
 }
 
 /** Groups failing slots by their error, the latest failure first. */
 export function groupByCause(slots: readonly FailingSlot[]): [string, TaskSummary[]][] {
   const failed = slots.map((slot) => slot.failed).sort((a, b) => b.UpdatedAtMs - a.UpdatedAtMs)
-  return [...Map.groupBy(failed, ({ Err, ExitCode = 0 }) => Err ?? `exited with code ${ExitCode}`)]
+  return [
+    ...Map.groupBy(
+      failed,
+      ({ Err, ExitCode }) =>
+        Err ?? (ExitCode === undefined ? 'its tasks keep exiting' : `exited with code ${ExitCode}`),
+    ),
+  ]
 }

@@ -41,10 +41,23 @@ export function usageLinesOf(
   return { total: shown(Total), users }
 }
 
+/** Returns the times of the last `count` steps. A peak stands at the end of its step, so never before its sample. */
+export function stepTimesOf({ AtMs, StepSeconds }: DailyUsage, count: number): number[] {
+  const stepMs = StepSeconds * 1000
+  const endMs = (Math.floor(AtMs / stepMs) + 1) * stepMs
+  return Array.from({ length: count }, (_, at) => Math.min(endMs - (count - 1 - at) * stepMs, AtMs))
+}
+
+/** Returns since when the charts have samples: the start of their first step, or of the history if that is later. */
+export function recordedSinceMs(usage: DailyUsage): number {
+  const [firstStepMs = usage.AtMs] = stepTimesOf(usage, countRecordedSteps(usage) + 1)
+  return Math.max(firstStepMs, usage.AtMs - (usage.RecordedSeconds ?? Infinity) * 1000)
+}
+
 /** Lists the nodes whose history begins later than the charts do, so that earlier totals may be too low. */
 export function listLateNodes(usage: DailyUsage): NonNullable<DailyUsage['Partial']> {
   const shownSeconds = (countRecordedSteps(usage) - 1) * usage.StepSeconds
-  // The steps of two nodes begin at different times.
+  // A node that is late by less than a step lacks no whole step.
   const isLate = (seconds: number): boolean => seconds + usage.StepSeconds < shownSeconds
   return usage.Partial?.filter(({ RecordedSeconds }) => isLate(RecordedSeconds)) ?? []
 }

@@ -27,9 +27,16 @@ export function AttentionPanel({ routers }: { routers: readonly ApiRouter[] }): 
   const troubled = currentRowsOf(routers).filter(({ health }) => isProblem(health))
   const routes = troubled.map((row) => ({
     key: routeHref(row.name, row.router.Protocol),
-    link: <a href={routeHref(row.name, row.router.Protocol)}>{siteOf(row.router)}</a>,
+    link: (
+      <>
+        <a href={routeHref(row.name, row.router.Protocol)}>{siteOf(row.router)}</a>
+        <div class="note">
+          <RouterOwner {...row.router} />
+        </div>
+      </>
+    ),
     health: row.health,
-    cause: causeOfState(row) ?? <RouterOwner {...row.router} />,
+    cause: causeOfState(row),
   }))
 
   // A service needs no row of its own if one of its routes is as bad.

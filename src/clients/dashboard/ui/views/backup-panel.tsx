@@ -1,19 +1,21 @@
 // The backups of volumes and of the cluster's state.
 import type { JSX } from 'preact'
 import { formatCause } from '#mesh/base/mesh-error.ts'
-import type { BackupReport, BackupStatus, SkippedMount } from '#model/responses/backups.ts'
+import type { ApiBackupTarget, BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
+import { excludedPartsOf, healthOfBackup } from '../logic/backups.ts'
 import { formatSize } from '../logic/format.ts'
-import type { Tone } from '../logic/health.ts'
-import { usePolled } from '../polling.ts'
+import { call } from '../api.ts'
+import { usePolled, useRepeated } from '../polling.ts'
 import {
   Empty,
+  Health,
   Loaded,
   Notice,
   Panel,
   RelativeTime,
-  Status,
   Table,
+  WithCode,
   type TableColumn,
 } from './elements.tsx'
 
@@ -33,7 +35,8 @@ export function BackupNotices(): JSX.Element {
           tone="bad"
           title={`Backup of ${subjectOf(report)}: ${report.Status}.`}
         >
-          {formatCause(readBackupProblem(report))}. <a href="#/volumes">See all backups.</a>
+          <WithCode text={formatCause(readBackupProblem(report))} />.{' '}
+          <a href="#/volumes">See all backups.</a>
         </Notice>
       ))}
     </>
@@ -43,16 +46,24 @@ export function BackupNotices(): JSX.Element {
 const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
 
 /**
- * The panel of backups: a table of all repositories, with problems first, and a table of the mounts
- * that no backup holds.
+ * The panel of backups: a table of all repositories, with problems first, the mounts that no backup
+ * holds, and the targets.
  */
 export function BackupPanel(): JSX.Element {
-  const gaps = usePolled(5000, 'GET /mesh/backups/gaps').data ?? []
+  // Both come in one step, because a backup would look complete without its gaps.
+  const polled = useRepeated(5000, (signal) =>
+    Promise.all([
+      call({ signal }, 'GET /mesh/backups'),
+      call({ signal }, 'GET /mesh/backups/gaps', { query: { excluded: true } }),
+    ]),
+  )
+  const [, gaps = []] = polled.data ?? []
+  const targets = usePolled(15_000, 'GET /mesh/backup-targets').data ?? []
 
   return (
     <Panel title="Backups">
-      <Loaded from={useBackups()} what="the backups">
-        {(all) =>
+      <Loaded from={polled} what="the backups">
+        {([all]) =>
           all.length === 0 ? (
             <Empty title="Nothing is backed up">
               <code>meshctl backup target add</code> backs up every kept volume and the cluster's
@@ -61,7 +72,8 @@ export function BackupPanel(): JSX.Element {
           ) : (
             <Table
               label="Backups"
-              columns={columns}
+              class="paths"
+              columns={columnsWith(gaps)}
               rows={all.toSorted((a, b) => rank(a) - rank(b))}
               keyOf={keyOf}
             />
@@ -71,25 +83,47 @@ export function BackupPanel(): JSX.Element {
       {gaps.length > 0 && (
         <Table
           label="Mounts without a backup"
+          class="paths"
           columns={gapColumns}
           rows={gaps}
           keyOf={({ Service, Mount }) => `${Service}/${Mount}`}
+        />
+      )}
+      {targets.length > 0 && (
+        <Table
+          label="Backup targets"
+          class="paths"
+          columns={targetColumns}
+          rows={targets}
+          keyOf={({ Name }) => Name}
         />
       )}
     </Panel>
   )
 }
 
+const targetColumns: TableColumn<ApiBackupTarget>[] = [
+  { title: 'Target', cell: ({ Name }) => <b>{Name}</b> },
+  { title: 'Address', class: 'wrap', cell: ({ Address }) => Address },
+  {
+    title: 'Schedule',
+    class: 'wide',
+    cell: ({ Schedule, TimeZone }) => `${Schedule} (${TimeZone})`,
+  },
+]
+
 const gapColumns: TableColumn<SkippedMount>[] = [
-  { title: 'Not backed up', class: 'wrap', cell: ({ Mount }) => <b>{Mount}</b> },
-  { title: 'Service', cell: ({ Service }) => Service },
+  { title: 'Files not backed up', class: 'wrap', cell: ({ Mount }) => <b>{Mount}</b> },
+  { title: 'Service', class: 'wide', cell: ({ Service }) => Service },
   {
     title: 'Reason',
     class: 'wrap',
     cell: ({ Reason, Remedy }) => (
       <>
         {Reason}
-        <div class="note">{Remedy}</div>
+        <div class="note">
+          <WithCode text={Remedy} />
+        </div>
       </>
     ),
   },
@@ -97,35 +131,25 @@ const gapColumns: TableColumn<SkippedMount>[] = [
 
 const keyOf = ({ Target, Name }: BackupReport): string => `${Target}/${Name}`
 
-const tones: Readonly<Record<BackupStatus, Tone>> = {
-  ok: 'good',
-  pending: 'idle',
-  off: 'idle',
-  removed: 'idle',
-  failed: 'bad',
-  empty: 'bad',
-  shrunken: 'bad',
-  overdue: 'bad',
-  unrestorable: 'bad',
-}
-
 const timeOf = (atMs: number | undefined, absent = 'never'): JSX.Element =>
   atMs === undefined ? <span class="note">{absent}</span> : <RelativeTime atMs={atMs} />
 
-const columns: TableColumn<BackupReport>[] = [
+function BackupState({ report, gaps }: { report: BackupReport; gaps: readonly SkippedMount[] }) {
+  const parts = excludedPartsOf(report, gaps)
+  const note =
+    formatCause(readBackupProblem(report)) || (parts.length > 0 && `without ${parts.join(', ')}`)
+  return <Health of={healthOfBackup(report, gaps)} note={note && <WithCode text={note} />} />
+}
+
+const columnsWith = (gaps: readonly SkippedMount[]): TableColumn<BackupReport>[] => [
   { title: 'Of', class: 'wrap', cell: (report) => <b>{subjectOf(report)}</b> },
   { title: 'Target', class: 'wide', cell: ({ Target }) => Target },
   {
     title: 'Status',
     class: 'wrap',
-    cell: (report) => (
-      <>
-        <Status tone={tones[report.Status]}>{report.Status}</Status>
-        <div class="note">{formatCause(readBackupProblem(report))}</div>
-      </>
-    ),
+    cell: (report) => <BackupState report={report} gaps={gaps} />,
   },
-  { title: 'Last backup', cell: ({ Backups }) => timeOf(Backups[0]?.AtMs) },
+  { title: 'Last backup', class: 'wrap', cell: ({ Backups }) => timeOf(Backups[0]?.AtMs) },
   {
     title: 'Last verified',
     class: 'wide',

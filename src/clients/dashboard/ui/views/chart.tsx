@@ -26,6 +26,8 @@ interface ChartProps {
   readonly current: number | null | undefined
   readonly values: readonly (number | null)[]
   readonly stepSeconds: number
+  /** The time of each value. By default, the last value is of now. */
+  readonly timesMs?: readonly number[]
   /** Names the highest value, with the time that the values cover. The default is `15-minute peak`. */
   readonly peakLabel?: string
   readonly format: (value: number | null | undefined) => string
@@ -65,7 +67,9 @@ export function Chart(props: ChartProps): JSX.Element {
 
   useEffect(() => {
     const endSeconds = Date.now() / 1000
-    const times = values.map((_, at) => endSeconds - (values.length - 1 - at) * stepSeconds)
+    const times =
+      props.timesMs?.map((ms) => ms / 1000) ??
+      values.map((_, at) => endSeconds - (values.length - 1 - at) * stepSeconds)
     plot.current?.setData([times, [...values], ...lines.map((line) => [...line.values])])
   }, [values, theme.value])
 

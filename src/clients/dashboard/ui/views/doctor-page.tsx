@@ -97,7 +97,15 @@ export function DoctorPage(): JSX.Element {
 const columns: TableColumn<CheckResult>[] = [
   { title: 'Check', cell: ({ Name }) => <b>{Name}</b> },
   { title: 'Result', cell: (it) => <Health of={it.IsPartial ? partial : labels[it.Status]} /> },
-  { title: 'Scope', class: 'wrap', cell: ({ Summary }) => <span class="note">{Summary}</span> },
+  {
+    title: 'Scope',
+    class: 'wrap',
+    cell: ({ Summary }) => (
+      <span class="note">
+        <WithCode text={Summary} />
+      </span>
+    ),
+  },
 ]
 
 function FindingList({ findings }: { findings: readonly ReportedFinding[] }): JSX.Element {

@@ -76,7 +76,7 @@ export function Loaded<T>(props: {
     <>
       {error !== undefined && (
         <Notice tone="warn" title={`Cannot load ${props.what}.`}>
-          {error}
+          <WithCode text={error} />
         </Notice>
       )}
       {data !== undefined ? props.children(data) : !error && <Loading what={props.what} />}

@@ -42,6 +42,11 @@ export function IngressPage(): JSX.Element {
         title="Edge and published ports"
         note={`${served} Host-mode ports bypass the ingress.`}
       />
+      {edge?.Enabled === false && (
+        <Notice tone="idle" title="The edge is off.">
+          It serves no route until you run <code>meshctl edge enable</code>.
+        </Notice>
+      )}
       {unreachable.length > 0 && (
         <Notice tone="warn" title="Some nodes did not report:">
           {unreachable.map(({ NodeName, Error }) => `${NodeName}: ${Error}`).join('; ')}

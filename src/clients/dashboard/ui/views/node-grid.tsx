@@ -17,7 +17,7 @@ import {
   stats,
   tasksByServiceId,
 } from '../store.ts'
-import { Bar, Health, Status } from './elements.tsx'
+import { Bar, Elided, Health, Status } from './elements.tsx'
 
 /**
  * Most tasks on one node for which tiles show names. If a node has more tasks, all tiles are
@@ -46,11 +46,8 @@ const tiles = computed(() =>
  */
 const failingTasks = computed(() => {
   const slots = services.value.flatMap((service) =>
-    failingSlots(service, tasksByServiceId.value.get(service.ID) ?? [], Date.now()),
+    failingSlots(service, tasksByServiceId.value.get(service.ID) ?? []),
   )
-  // The rates arrive every few seconds, so a task that has recovered loses its mark in time.
-  // oxlint-disable-next-line typescript/no-meaningless-void-operator -- Reading a signal subscribes to it.
-  if (slots.length > 0) void stats.value
   return slots.flatMap(({ current }) => current?.ID ?? []).join()
 })
 
@@ -199,6 +196,9 @@ function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boo
   )
 }
 
+/** The characters that a tile keeps of a long name's end, where the services of a stack and their slots differ. */
+const keptTailLength = 10
+
 type TileProps = Record<'id' | 'service' | 'name' | 'slot' | 'state' | 'class', string> & {
   readonly isTabStop: boolean
 }
@@ -223,7 +223,7 @@ class Tile extends Component<TileProps> {
         aria-label={description}
         tabIndex={isTabStop ? 0 : -1}
       >
-        {name !== '' && name + slot}
+        {name !== '' && <Elided text={name + slot} tailLength={keptTailLength} />}
       </a>
     )
   }

@@ -5,12 +5,13 @@ import type { ServiceSummary } from '#model/cluster/watch.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import type { ActionName, ActionPlan } from '../../server/service-actions.ts'
 import { postAction } from '../api.ts'
+import { countOf } from '../logic/format.ts'
 import { caller, clusterName, connectionError } from '../store.ts'
 import { Loading, Notice, WithCode } from './elements.tsx'
 
 const actions: Readonly<Record<ActionName, { title: string; text: string }>> = {
-  start: { title: 'Start', text: 'It gets the replicas back that it had before it was stopped.' },
-  scale: { title: 'Scale', text: 'Surplus tasks finish their connections before they stop.' },
+  start: { title: 'Start', text: 'Its tasks start.' },
+  scale: { title: 'Scale', text: 'Choose the number of replicas.' },
   restart: {
     title: 'Restart',
     text: 'Every task is replaced, in the order and at the pace of the update settings.',
@@ -72,7 +73,7 @@ interface ActionOutcome {
 
 function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClose: () => void }) {
   const { name, service } = props
-  const { title, text } = actions[name]
+  const { title } = actions[name]
   const dialog = useRef<HTMLDialogElement>(null)
   const [replicas, setReplicas] = useState(String(service.DesiredTasks))
   const [isSending, setIsSending] = useState(false)
@@ -122,9 +123,18 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
   }
 
   const isPlanning = name === 'rollback' && isSending && plan === undefined
+  // A request that is under way cannot be taken back, so the dialog stays to show its outcome.
+  const isActing = isSending && !isPlanning
   const confirmation = hasRisks ? `${title} anyway` : title
   return (
-    <dialog class="card" ref={dialog} aria-labelledby="action-title" onClose={props.onClose}>
+    <dialog
+      class="card"
+      ref={dialog}
+      aria-labelledby="action-title"
+      closedby={isActing ? 'none' : 'closerequest'}
+      onCancel={(event) => isActing && event.preventDefault()}
+      onClose={props.onClose}
+    >
       <form onSubmit={onSubmit}>
         <h2 id="action-title">
           {title} {service.Name}
@@ -133,7 +143,8 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
           Cluster: <b>{clusterName.value}</b>
         </p>
         <p class="note">
-          {text} {name === 'rollback' && service.IsStopped && 'The service stays stopped.'}
+          {describeAction(name, service, replicas)}{' '}
+          {name === 'rollback' && service.IsStopped && 'The service stays stopped.'}
           {name === 'start' && service.Job && 'A job without a schedule runs at once.'}
         </p>
         {name === 'scale' && (
@@ -158,7 +169,7 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
         {plan && <PlanNotices {...plan} />}
         {error !== undefined && (
           <Notice tone="bad" title="The request failed." isAlert>
-            {error}
+            <WithCode text={error} />
           </Notice>
         )}
         {isDone && (
@@ -168,7 +179,13 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
         )}
         <div class="actions">
           {!isDone && (
-            <button class="button" type="button" ref={cancel} onClick={close}>
+            <button
+              class="button"
+              type="button"
+              ref={cancel}
+              aria-disabled={isActing}
+              onClick={() => isActing || close()}
+            >
               Cancel
             </button>
           )}
@@ -179,6 +196,21 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
       </form>
     </dialog>
   )
+}
+
+/** Says what an action does to this service. `replicas` is the text in the field of Scale. */
+function describeAction(name: ActionName, service: ServiceSummary, replicas: string): string {
+  const { StoppedReplicas, DesiredTasks } = service
+  if (name === 'start' && StoppedReplicas !== undefined) {
+    return `It starts with ${countOf(StoppedReplicas, 'replica')}, as before it was stopped.`
+  }
+
+  const added = Number(replicas) - DesiredTasks
+  if (name !== 'scale' || !/^\d+$/.test(replicas) || added === 0) return actions[name].text
+  if (added > 0) return `This starts ${countOf(added, 'more task')}.`
+  return Number(replicas) === 0
+    ? 'This stops every task, and the service no longer answers.'
+    : `This stops ${countOf(-added, 'task')}. Open connections may finish first.`
 }
 
 function PlannedChanges({ changes }: { changes: readonly string[] }): JSX.Element {

@@ -1,19 +1,20 @@
 // The live log of a service, or of one of its tasks.
 import type { JSX } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
+import { isId } from '#mesh/base/ids.ts'
 import { errorMessage } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder } from '#model/formats/log-frames.ts'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { readStream } from '../api.ts'
-import { downloadLog, isLogEmpty, logTarget, type ChosenLog } from '../log-source.ts'
+import { downloadLog, isChosenLine, isLogEmpty, logTarget, type ChosenLog } from '../log-source.ts'
 import { parseLogFrame, type ShownLogLine } from '../logic/activity.ts'
 import { formatClock } from '../logic/format.ts'
 import { healthOfTask } from '../logic/health.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { repeatWhileVisible, type Polled } from '../polling.ts'
-import { nodesById, tasksById } from '../store.ts'
+import { nodesById, page, tasksById } from '../store.ts'
 import { Elided, Loaded, Notice, Panel, WithCode } from './elements.tsx'
-import { nameOfTask, type ServiceTasksProps } from './service-tasks.tsx'
+import { nameOfTask, slotOf, type ServiceTasksProps } from './service-tasks.tsx'
 
 const maxLines = 1000
 /**
@@ -40,7 +41,8 @@ type NumberedLine = ShownLogLine & { readonly number: number }
 
 /** The panel with a service's live log, a choice of task and time, a text filter and a download. */
 export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element {
-  const [chosenId, setChosenId] = useState('')
+  const [chosenId, setChosenId] = useState(page.value?.task ?? '')
+  const [loggedIds, setLoggedIds] = useState<ReadonlySet<string>>(new Set())
   const [period, setPeriod] = useState('Any time')
   const [filter, setFilter] = useState('')
   const download = useDownload()
@@ -50,26 +52,41 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
     .sort(bySlotThenNewest)
     .slice(0, maxListedTasks)
   const canFollowAll = service.DesiredTasks <= maxFollowedTasks
+  const removedIds = [...new Set([...loggedIds, chosenId])].filter(
+    (id) => canFollowAll && isId(id) && !tasksById.value.has(id),
+  )
+  const removedTask = removedIds.find((id) => id === chosenId)
   const task = listed.find(({ ID }) => ID === chosenId) ?? (canFollowAll ? undefined : listed[0])
   const chosen: ChosenLog = {
     path: task === undefined ? `/services/${service.ID}` : `/tasks/${task.ID}`,
+    removedTask,
     maxAgeMs: maxAgesMs.get(period) ?? null,
     sourceOf: ({ taskId }) => nameOfSource(service, taskId),
   }
   const fileName = `${task === undefined ? service.Name : nameOfTask(service, task)}.log`
-  const tail = task === undefined ? Math.ceil(maxLines / (tasks.length + removedTails)) : maxLines
+  const tail =
+    (task ?? removedTask) ? maxLines : Math.ceil(maxLines / (tasks.length + removedTails))
+  const onTaskIds = (ids: ReadonlySet<string>): void =>
+    setLoggedIds((known) =>
+      ids.isSubsetOf(known) ? known : new Set([...known.union(ids)].slice(-maxListedTasks)),
+    )
 
   const controls = (
     <>
       <select
         aria-label="Task whose log is shown"
-        value={task?.ID ?? ''}
+        value={task?.ID ?? removedTask ?? ''}
         onChange={({ currentTarget }) => setChosenId(currentTarget.value)}
       >
         {canFollowAll && <option value="">All tasks</option>}
         {listed.map((each) => (
           <option key={each.ID} value={each.ID}>
-            {describeTask(service, each)}
+            {describeTask(each)}
+          </option>
+        ))}
+        {removedIds.map((id) => (
+          <option key={id} value={id}>
+            {nameOfSource(service, id)} (removed)
           </option>
         ))}
       </select>
@@ -109,19 +126,25 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
         </Notice>
       )}
       {(canFollowAll || task !== undefined) && (
-        <LogView key={chosen.path + period} chosen={chosen} tail={tail} filter={filter} />
+        <LogView
+          key={[chosen.path, removedTask, period].join()}
+          chosen={chosen}
+          tail={tail}
+          filter={filter}
+          onTaskIds={onTaskIds}
+        />
       )}
     </Panel>
   )
 }
 
 /**
- * Returns a task's name with its state and time of creation. A slot has several tasks in its
- * history, so the name alone does not tell them apart.
+ * Returns a task's slot with its state and time of creation, because a slot has several tasks in its
+ * history. The service's name would leave a phone no room for these.
  */
-function describeTask(service: ServiceSummary, task: TaskSummary): string {
+function describeTask(task: TaskSummary): string {
   const { text } = healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))
-  return `${nameOfTask(service, task)} (${text}, ${formatClock(task.CreatedAtMs)})`
+  return `Task ${slotOf(task)} (${text}, ${formatClock(task.CreatedAtMs)})`
 }
 
 /** Returns a task's name, or the start of its id if it was removed. */
@@ -167,8 +190,9 @@ function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]
       const decoder = new LogFrameDecoder()
       const received: NumberedLine[] = []
       const onChunk = (chunk: Uint8Array): void => {
-        for (const frame of [...decoder.decode(chunk)].slice(-maxLines)) {
-          received.push({ ...parseLogFrame(frame), number: number++ })
+        for (const frame of [...decoder.decode(chunk)].slice(chosen.removedTask ? 0 : -maxLines)) {
+          const line = { ...parseLogFrame(frame), number: number++ }
+          if (isChosenLine(chosen, line)) received.push(line)
         }
         received.splice(0, received.length - maxLines)
         lines = received
@@ -203,8 +227,17 @@ const LogSource = ({ name }: { name: string }): JSX.Element => (
   </span>
 )
 
-function LogView(props: { chosen: ChosenLog; tail: number; filter: string }): JSX.Element {
+interface LogViewProps {
+  readonly chosen: ChosenLog
+  readonly tail: number
+  readonly filter: string
+  /** Gets the ids of the tasks whose lines are shown. Only the log knows the removed tasks. */
+  readonly onTaskIds: (ids: ReadonlySet<string>) => void
+}
+
+function LogView(props: LogViewProps): JSX.Element {
   const log = useLog(props.chosen, props.tail)
+  useEffect(() => props.onTaskIds(new Set(log.data?.map(({ taskId }) => taskId))), [log.data])
   const view = useRef<HTMLDivElement>(null)
   const isAtEnd = useRef(true)
 

@@ -2,12 +2,11 @@
 import type { JSX } from 'preact'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
-import type { ServiceStats } from '#model/stats/stats-api.ts'
 import {
   countOf,
+  formatCpus,
   formatLatency,
   formatNumber,
-  formatPercent,
   formatSize,
   formatThroughput,
 } from '../logic/format.ts'
@@ -15,7 +14,7 @@ import { hasRollout, isOverdue, isWanted } from '../logic/health.ts'
 import { serviceHref } from '../logic/location.ts'
 import { usePolled } from '../polling.ts'
 import { statsByServiceId } from '../store.ts'
-import { Bar, Figure, Notice } from './elements.tsx'
+import { Bar, Figure, Notice, WithCode } from './elements.tsx'
 import { RefusedCalls } from './service-access.tsx'
 import { ServiceLogs } from './service-logs.tsx'
 import {
@@ -37,7 +36,7 @@ export interface ServiceTabProps extends ServiceTasksProps {
 export const ServiceOverview = (props: ServiceTabProps): JSX.Element => (
   <>
     <Notices {...props} />
-    <Figures stats={statsByServiceId.value.get(props.service.ID)} />
+    <Figures service={props.service} />
     <ServiceLogs {...props} />
   </>
 )
@@ -88,7 +87,9 @@ function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
         <Notice tone="warn" title="Route problems:">
           <ul>
             {[...new Set(problems)].slice(0, 5).map((problem) => (
-              <li>{problem}</li>
+              <li>
+                <WithCode text={problem} />
+              </li>
             ))}
           </ul>
         </Notice>
@@ -99,8 +100,13 @@ function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
   )
 }
 
-function Figures({ stats }: { stats: ServiceStats | undefined }): JSX.Element {
-  const { Traffic, Usage } = stats ?? {}
+function Figures({ service }: { service: ServiceSummary }): JSX.Element {
+  const { Traffic, Usage } = statsByServiceId.value.get(service.ID) ?? {}
+  const charts = (
+    <a class="inline-link" href={serviceHref(service.Name, 'tasks')}>
+      Last 24 hours
+    </a>
+  )
   return (
     <div class="card service-figures">
       {Traffic?.Http && (
@@ -117,8 +123,8 @@ function Figures({ stats }: { stats: ServiceStats | undefined }): JSX.Element {
           <Figure label="Sent" value={formatThroughput(Traffic.SentBytesPerSecond)} />
         </>
       )}
-      <Figure label="CPU" value={formatPercent(Usage?.Cpus)} />
-      <Figure label="Memory" value={formatSize(Usage?.MemoryBytes)} />
+      <Figure label="CPU" value={formatCpus(Usage?.Cpus)} note={charts} />
+      <Figure label="Memory" value={formatSize(Usage?.MemoryBytes)} note={charts} />
     </div>
   )
 }
@@ -145,10 +151,16 @@ function WhyPending(props: { service: ServiceSummary; pending: readonly TaskSumm
     <Notice tone="warn" title={`${countOf(pending.length, 'task')} pending.`}>
       <ul>
         {lines.map((line) => (
-          <li>{line}</li>
+          <li>
+            <WithCode text={line} />
+          </li>
         ))}
       </ul>
-      {data?.Hint && <p>Try: {data.Hint}</p>}
+      {data?.Hint && (
+        <p>
+          Try: <WithCode text={data.Hint} />
+        </p>
+      )}
     </Notice>
   )
 }

@@ -1,10 +1,12 @@
 // The notices with which the page of a broken service opens.
 import type { JSX } from 'preact'
+import { isId } from '#mesh/base/ids.ts'
 import type { TaskSummary } from '#model/cluster/watch.ts'
 import type { ReplicaOutlier } from '#model/stats/stats-api.ts'
 import { showNodeError } from '#model/node-errors.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
+import { taskLogHref } from '../logic/location.ts'
 import { failingSlots, groupByCause } from '../logic/task-failures.ts'
 import { usePolled } from '../polling.ts'
 import { nameOfNode, nodesById } from '../store.ts'
@@ -24,7 +26,7 @@ const nodesOf = (tasks: readonly TaskSummary[]): string =>
 
 /** A notice with the errors of the service's failing tasks, grouped by cause. */
 export function WhyFailing({ service, tasks }: ServiceTasksProps): JSX.Element | null {
-  const slots = failingSlots(service, tasks, Date.now())
+  const slots = failingSlots(service, tasks)
   if (slots.length === 0) return null
   const isRetried = slots.some(({ current }) => current !== undefined)
   return (
@@ -37,7 +39,7 @@ export function WhyFailing({ service, tasks }: ServiceTasksProps): JSX.Element |
           .slice(0, maxListed)
           .map(([cause, failed]) => (
             <li>
-              {cause}{' '}
+              <WithCode text={cause} />{' '}
               <span class="note">
                 on {nodesOf(failed)}, <RelativeTime atMs={failed[0]?.UpdatedAtMs ?? 0} />
               </span>
@@ -64,14 +66,22 @@ export function WhyRolledBack({ service, tasks }: ServiceTasksProps): JSX.Elemen
 
   // For a task that has ended by itself, the message has the id, but not the error.
   const { Message } = status
-  const error = tasks.find(({ ID }) => Message.includes(ID))?.Err ?? ''
+  const taskId = Message.split(/\W+/).find(isId)
+  const error = tasks.find(({ ID }) => ID === taskId)?.Err ?? ''
   return (
     <Notice tone="warn" title="The last update failed, and was rolled back">
       {time}.
       <ul>
-        <li>{Message}</li>
-        {!Message.includes(error) && <li>{error}</li>}
+        <li>
+          <WithCode text={Message} />
+        </li>
+        {!Message.includes(error) && (
+          <li>
+            <WithCode text={error} />
+          </li>
+        )}
       </ul>
+      {taskId && <a href={taskLogHref(service.Name, taskId)}>See the log of that task</a>}
     </Notice>
   )
 }
@@ -86,7 +96,7 @@ const causeOf = (task: TaskSummary): string | undefined => {
  * tasks that `WhyFailing` shows.
  */
 export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | null {
-  const failing = new Set(failingSlots(service, tasks, Date.now()).map(({ current }) => current))
+  const failing = new Set(failingSlots(service, tasks).map(({ current }) => current))
   const stuck = tasks.filter((task) => causeOf(task) !== undefined && !failing.has(task))
   if (stuck.length === 0) return null
   return (
@@ -94,7 +104,7 @@ export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | n
       <ul>
         {[...Map.groupBy(stuck, causeOf)].slice(0, maxListed).map(([cause, same]) => (
           <li>
-            {cause} <span class="note">on {nodesOf(same)}</span>
+            <WithCode text={cause ?? ''} /> <span class="note">on {nodesOf(same)}</span>
           </li>
         ))}
       </ul>

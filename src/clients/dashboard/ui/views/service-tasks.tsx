@@ -4,9 +4,9 @@ import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import {
   countOf,
+  formatCpus,
   formatLatency,
   formatNumber,
-  formatPercent,
   formatSize,
   formatThroughput,
 } from '../logic/format.ts'
@@ -24,6 +24,7 @@ import {
   RelativeTime,
   Status,
   Table,
+  WithCode,
   type TableColumn,
 } from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
@@ -39,7 +40,9 @@ export interface ServiceTasksProps {
 export const nameOfTask = ({ Name }: ServiceSummary, task: TaskSummary): string =>
   `${Name}.${slotOf(task)}`
 
-const slotOf = ({ Slot, NodeID = '' }: TaskSummary): number | string => Slot ?? nameOfNode(NodeID)
+/** Returns a task's replica number, or its node's name for a global service. */
+export const slotOf = ({ Slot, NodeID = '' }: TaskSummary): number | string =>
+  Slot ?? nameOfNode(NodeID)
 
 const isCurrent = (task: TaskSummary): boolean => isWanted(task) && !hasEnded(task)
 const idOf = ({ ID }: TaskSummary): string => ID
@@ -66,7 +69,10 @@ function TaskState({ task, service }: { task: TaskSummary; service: ServiceSumma
   const detail = task.Err ?? (isCurrent(task) ? task.Message : undefined)
   return (
     <>
-      <Health of={healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))} note={detail} />
+      <Health
+        of={healthOfTask(task, nodesById.value.get(task.NodeID ?? ''))}
+        note={detail && <WithCode text={detail} />}
+      />
       {task.Image !== abbreviateImage(service.Image) && <div class="note">{task.Image}</div>}
     </>
   )
@@ -125,7 +131,7 @@ function loadColumns(load: ClusterStats | undefined): TableColumn<TaskSummary>[]
   const byId = new Map(load?.Tasks.map((each) => [each.TaskID, each]))
   const trafficOf = (id: string) => byId.get(id)?.Traffic
   const usage = [
-    column('CPU', (id) => formatPercent(byId.get(id)?.Usage?.Cpus)),
+    column('CPU', (id) => formatCpus(byId.get(id)?.Usage?.Cpus)),
     column('Memory', (id) => formatSize(byId.get(id)?.Usage?.MemoryBytes)),
   ]
 

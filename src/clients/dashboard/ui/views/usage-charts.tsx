@@ -2,7 +2,14 @@
 import type { JSX } from 'preact'
 import type { DailyUsage, UsageStats } from '#model/stats/stats-api.ts'
 import { formatCpus, formatMinute, formatSize } from '../logic/format.ts'
-import { countRecordedSteps, listLateNodes, peakOf, usageLinesOf } from '../logic/usage.ts'
+import {
+  countRecordedSteps,
+  listLateNodes,
+  peakOf,
+  recordedSinceMs,
+  stepTimesOf,
+  usageLinesOf,
+} from '../logic/usage.ts'
 import { usePolled } from '../polling.ts'
 import { Chart } from './chart.tsx'
 import { Loaded, Notice } from './elements.tsx'
@@ -46,6 +53,7 @@ export function UsageCharts({ of, id, current }: UsageChartsProps): JSX.Element 
                   key={[name, ...users.map(({ color }) => color)].join()}
                   peakLabel={peakLabelOf(usage)}
                   stepSeconds={usage.StepSeconds}
+                  timesMs={stepTimesOf(usage, total.length)}
                   marks={[]}
                   current={current?.[name]}
                   color={totalColor}
@@ -62,22 +70,21 @@ export function UsageCharts({ of, id, current }: UsageChartsProps): JSX.Element 
   )
 }
 
-const formatAgo = (seconds: number): string => formatMinute(Date.now() - seconds * 1000, Date.now())
-
 /** Says since when the charts have data, unless that is a whole day. */
 function peakLabelOf(usage: DailyUsage): string {
   const steps = countRecordedSteps(usage)
   if (steps === usage.MemoryBytes.Total.length) return '24-hour peak'
   return steps === 0
     ? 'No history yet. Peak'
-    : `Peak since about ${formatAgo((steps - 0.5) * usage.StepSeconds)}`
+    : `Peak since about ${formatMinute(recordedSinceMs(usage), usage.AtMs)}`
 }
 
 function HistoryGaps({ usage }: { usage: DailyUsage }): JSX.Element | null {
   const gaps = [
     ...usage.Missing.map(({ Name }) => Name),
     ...listLateNodes(usage).map(
-      ({ Name, RecordedSeconds }) => `${Name} before its start at ${formatAgo(RecordedSeconds)}`,
+      ({ Name, RecordedSeconds }) =>
+        `${Name} before its start at ${formatMinute(usage.AtMs - RecordedSeconds * 1000, usage.AtMs)}`,
     ),
   ]
   if (gaps.length === 0) return null

@@ -3,6 +3,7 @@ import type { JSX } from 'preact'
 import { toApiFinding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
+import { copyNames, newestOtherCopyOf } from '../logic/backups.ts'
 import { countOf, formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
@@ -17,6 +18,7 @@ import {
   RelativeTime,
   Status,
   Table,
+  WithCode,
   type TableColumn,
 } from './elements.tsx'
 import { ServiceLink } from './service-table.tsx'
@@ -51,7 +53,7 @@ function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
     <>
       {issues.slice(0, maxNotices).map(({ Severity, Problem, Remedy }) => (
         <Notice key={Problem} tone={Severity === 'error' ? 'bad' : 'warn'} title={`${Problem}.`}>
-          Try: {Remedy}
+          Try: <WithCode text={Remedy} />
         </Notice>
       ))}
       <Panel title="Kept volumes" aside={totalOf(kept)}>
@@ -60,15 +62,56 @@ function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
             A named volume gets a home when a service with one replica mounts it.
           </Empty>
         ) : (
-          <Table label="Kept volumes" columns={keptColumns} rows={kept} keyOf={keyOf} />
+          <Table
+            label="Kept volumes"
+            class="paths"
+            columns={keptColumns}
+            rows={kept}
+            keyOf={keyOf}
+          />
         )}
       </Panel>
+      <RestorePoints volumes={kept} />
       {others.length > 0 && (
         <Panel title="Volumes without a home" aside={totalOf(others)}>
-          <Table label="Other volumes" columns={otherColumns} rows={others} keyOf={keyOf} />
+          <Table
+            label="Other volumes"
+            class="paths"
+            columns={otherColumns}
+            rows={others}
+            keyOf={keyOf}
+          />
         </Panel>
       )}
     </>
+  )
+}
+
+/** The restore points, each of which holds a volume as it was before a deploy. Without any, it is absent. */
+function RestorePoints({ volumes }: { volumes: readonly VolumeReport[] }): JSX.Element | null {
+  const rows = volumes.flatMap((volume) =>
+    volume.Copies.filter(({ Kind }) => Kind === 'restore-point').map((copy) => ({ volume, copy })),
+  )
+  if (rows.length === 0) return null
+  return (
+    <Panel title="Restore points" aside="The data from before a deploy, on the same disk">
+      <Table
+        label="Restore points"
+        class="paths"
+        rows={rows}
+        keyOf={({ volume, copy }) => `${volume.Reference} ${copy.ID}`}
+        columns={[
+          { title: 'Volume', class: 'wrap', cell: ({ volume }) => <b>{volume.Name}</b> },
+          { title: 'Node', cell: ({ copy }) => copy.Unavailable || copy.Place },
+          { title: 'Made', cell: ({ copy }) => ageOf(copy.At) },
+          {
+            title: 'Services',
+            class: 'wrap wide',
+            cell: ({ volume }) => volume.Services.join(', '),
+          },
+        ]}
+      />
+    </Panel>
   )
 }
 
@@ -105,7 +148,7 @@ const commonColumns: VolumeColumn[] = [
   { title: 'Size', class: 'number', cell: ({ SizeBytes }) => formatSize(SizeBytes) },
   {
     title: 'Services',
-    class: 'wrap',
+    class: 'wrap wide',
     cell: ({ Services }) => {
       const users = services.value.filter(({ Name }) => Services.includes(Name))
       if (users.length === 0) return '–'
@@ -118,12 +161,13 @@ const ageOf = (at: string | undefined): JSX.Element =>
   at === undefined ? <span class="note">never</span> : <RelativeTime atMs={Date.parse(at)} />
 
 function newestCopyOf({ Copies }: VolumeReport): JSX.Element | string {
-  const copy = Copies.find(({ Kind }) => Kind !== 'live')
+  const copy = newestOtherCopyOf(Copies)
   if (copy === undefined) return '–'
   return (
     <span title={`ID: ${copy.ID}`}>
-      {copy.Kind === 'backup' ? 'backup' : 'copy'} on {copy.Place}
+      {copyNames[copy.Kind]} on {copy.Place}
       {copy.At !== '' && <>, {ageOf(copy.At)}</>}
+      {copy.Unavailable !== '' && <div class="note">{copy.Unavailable}</div>}
     </span>
   )
 }

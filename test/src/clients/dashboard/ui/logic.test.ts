@@ -322,15 +322,21 @@ const stateAt = (nowMs: number, ...tasks: TaskSummary[]) =>
   healthOfService(service(), nowMs, tasks).text
 
 const countAt = (RunningTasks: number) =>
-  failingSlots(service({ RunningTasks }), [ended(1000)], 10 ** 9).length
+  failingSlots(service({ RunningTasks }), [ended(1000)]).length
 
 describe('a service whose tasks fail', () => {
-  test('is failing between its restarts, and also while a task runs for a moment', () => {
+  test('is failing between its restarts, and for as long as the doctor says so', () => {
     assert.equal(stateAt(10_000, ended(1000), current('ready')), 'Failing')
-    assert.equal(stateAt(10_000, ended(1000), ended(2000), current('running')), 'Failing')
+    const looping = service({ FailingTasks: ['now'] })
+    for (const history of [[], [ended(1000)]]) {
+      assert.equal(
+        healthOfService(looping, 10 ** 9, [...history, current('running')]).text,
+        'Failing',
+      )
+    }
   })
 
-  test('is running after one failure, after an update, and a minute after the last of several', () => {
+  test('is running after one failure, after an update, and once it has recovered from several', () => {
     assert.equal(stateAt(10_000, ended(1000), current('running')), 'Running')
     assert.equal(
       stateAt(10_000, ended(1000), ended(2000, 'shutdown'), current('running')),

@@ -128,6 +128,13 @@ test('the map has shadowed routes, and arrows to login servers in any diagram', 
   }
 })
 
+test('the map has a closed route, at the service that declares it', () => {
+  const closed = routerOf('a', { State: 'closed', Rule: 'Host(`a.test`)', ServiceName: 'web' })
+  assert.deepEqual(arrowsOf(overviewDiagrams(graphOf(['web'], [], [], [closed]))[0]), [
+    'a.test > web',
+  ])
+})
+
 test('a route shows its problem on the map, also when it is folded', () => {
   const graph = graphOf(
     ['web'],

@@ -70,6 +70,17 @@ test('a search that looks like a URL asks about the usual entry point', () => {
   }
   assert.equal(urlOfSearch(' a.test/x?y ', edge), 'https://a.test:8443/x?y')
   assert.equal(urlOfSearch('http://nas:81', edge), 'http://nas:81/')
+  assert.deepEqual(
+    ['bücher.test', 'a.test/my file', 'a.test./', 'wss://me:pass@a.test/x'].map((it) =>
+      urlOfSearch(it, edge),
+    ),
+    [
+      'https://bücher.test:8443/',
+      'https://a.test:8443/my file',
+      'https://a.test.:8443/',
+      'https://a.test:8443/x',
+    ],
+  )
   for (const text of ['https://me:p@ss@a.test', 'me:pass@a.test/', 'a.test#top', 'a.test/#/x?y']) {
     assert.equal(urlOfSearch(text, edge), 'https://a.test:8443/')
     assert.doesNotMatch(routeSearchHref(text), /me|ss/)

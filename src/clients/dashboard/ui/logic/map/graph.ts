@@ -107,12 +107,14 @@ export function buildGraph(
   const entries = new Map(
     all.map((it) => [it.id, entriesOf(it, waysByTarget.get(it.id) ?? [], routersById)]),
   )
-  // A shadowed route has no way, but its owner will look for it. A container is named with its node.
+  // A shadowed or closed route has no way, but its owner will look for it. A container is named with its node.
   const idsByName = new Map(all.map(({ id, name }) => [name.split(' ')[0], id]))
-  for (const router of routersById.values()) {
-    if (router.ShadowedBy?.IsPartial !== false) continue
-    for (const target of router.Targets ?? []) {
-      entries.get(idsByName.get(target.replace(/:\d+$/, '')) ?? '')?.push(shadowedEntryOf(router))
+  for (const [id, router] of routersById) {
+    if (router.ShadowedBy?.IsPartial !== false && router.State !== 'closed') continue
+    const names = router.Targets?.map((target) => target.replace(/:\d+$/, '')) ?? []
+    for (const name of names.length > 0 ? names : [router.ServiceName]) {
+      const own = entries.get(idsByName.get(name) ?? '')
+      if (own?.every((entry) => entry.id !== id)) own.push(unservedEntryOf(router))
     }
   }
 
@@ -183,7 +185,7 @@ function entriesOf(
   return entries.sort((a, b) => collator.compare(a.id, b.id))
 }
 
-function shadowedEntryOf(router: ApiRouter): EntryVertex {
+function unservedEntryOf(router: ApiRouter): EntryVertex {
   const { Name = '', Protocol = 'http' } = router
   return {
     kind: 'entry',

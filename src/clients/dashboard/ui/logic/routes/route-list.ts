@@ -80,6 +80,10 @@ export function matchesSearch({ name, router, health }: RouteRow, search: string
     .every((word) => text.includes(word))
 }
 
+/** Captures the scheme, the host in any script, the port, and the path with the query. */
+const urlPattern =
+  /^(?:((?:http|ws)s?):\/\/)?([\p{L}\p{M}\p{N}_.-]+|\[[\da-f:]+\])(:\d+)?([/?].*)?$/iu
+
 /**
  * Returns the URL that a search asks about, or null if it is plain text. Without a scheme it means HTTPS.
  * Without a port it means the usual entry point of its scheme, unless the scheme's own port is an entry point.
@@ -87,11 +91,11 @@ export function matchesSearch({ name, router, health }: RouteRow, search: string
 export function urlOfSearch(search: string, edge: EdgeSummary | undefined): string | null {
   // Neither the credentials nor the fragment take part in routing.
   const [address = ''] = withoutCredentials(search.trim()).split('#')
-  const match = /^(?:(https?):\/\/)?([\w.-]*\w|\[[\da-f:]+\])(:\d+)?([/?]\S*)?$/i.exec(address)
-  const [, givenScheme, host = '', givenPort, path = '/'] = match ?? []
+  const [, givenScheme, host = '', givenPort, path = '/'] = urlPattern.exec(address) ?? []
   if (givenScheme === undefined && !host.includes('.') && host !== 'localhost') return null
 
-  const scheme = givenScheme?.toLowerCase() ?? 'https'
+  // A WebSocket begins as a request of HTTP.
+  const scheme = givenScheme?.toLowerCase().replace('ws', 'http') ?? 'https'
   const [usualName, usualPort] = scheme === 'https' ? ['websecure', 443] : ['web', 80]
   const entryPoints = edge?.EntryPoints ?? []
   const usual = entryPoints.find(({ Name }) => Name === usualName)

@@ -15,7 +15,7 @@ import {
 } from '../../logic/routes/route-list.ts'
 import { describeErrors } from '../../logic/traffic.ts'
 import { servicesById, servicesByName, stats } from '../../store.ts'
-import { Guards, Health, Sparkline, Table, type TableColumn } from '../elements.tsx'
+import { Guards, Health, Sparkline, Table, WithCode, type TableColumn } from '../elements.tsx'
 import { ErrorRate, ServiceLink } from '../service-table.tsx'
 
 /** Returns the host and path of a router, or else its rule. */
@@ -80,7 +80,7 @@ export function causeOfState({ router, traffic, health }: RouteRow): ComponentCh
   const text = router.Problems.at(-1) ?? (traffic && isProblem(health) && describeTrouble(traffic))
   return text ? (
     <span class="clamped" title={text}>
-      {text}
+      <WithCode text={text} />
     </span>
   ) : null
 }

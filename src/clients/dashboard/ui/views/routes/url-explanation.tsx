@@ -1,7 +1,6 @@
 // What the edge does with a URL, as `meshctl route explain` says it.
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
-import { errorMessage } from '#mesh/base/mesh-error.ts'
 import {
   outsideClient,
   type ApiRouteExplanation,
@@ -9,11 +8,12 @@ import {
 } from '#model/responses/route-explanation.ts'
 import { describeExplanation } from '../../../../api-client/explanation-text.ts'
 import { call } from '../../api.ts'
-import type { Polled } from '../../polling.ts'
-import { Loaded, Panel } from '../elements.tsx'
+import { repeatWhileVisible, type Polled } from '../../polling.ts'
+import { Loaded, Panel, WithCode } from '../elements.tsx'
 
 /** The pause in typing after which the question is sent. */
 const debounceMs = 250
+const refreshMs = 3000
 const methods = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
 
 /** The parts of a question that the user can change beside the URL, and its answer. */
@@ -25,7 +25,7 @@ export interface UrlQuestion {
   readonly answer: Polled<{ request: Required<RouteQuestion>; explanation: ApiRouteExplanation }>
 }
 
-/** Asks for the explanation of `url`, unless that is null. No request is sent to the URL. */
+/** Polls the explanation of `url`, unless that is null. No request is sent to the URL. */
 export function useExplanation(url: string | null): UrlQuestion {
   const [method, setMethod] = useState('GET')
   const [client, setClient] = useState('')
@@ -33,25 +33,25 @@ export function useExplanation(url: string | null): UrlQuestion {
 
   useEffect(() => {
     if (url === null) return setAnswer({})
-    const outdated = new AbortController()
     const request = {
       URL: url,
       Method: method,
       Headers: [],
       Client: client.trim() || outsideClient,
     }
-    const ask = async (): Promise<void> => {
-      try {
-        const explanation = await call(outdated, 'GET /mesh/routes/explain', { query: { request } })
-        setAnswer({ data: { request, explanation } })
-      } catch (error) {
-        if (!outdated.signal.aborted) setAnswer({ error: errorMessage(error) })
-      }
+    const run = async (signal: AbortSignal): Promise<void> => {
+      const explanation = await call({ signal }, 'GET /mesh/routes/explain', { query: { request } })
+      setAnswer({ data: { request, explanation } })
     }
-    const timer = setTimeout(() => void ask(), debounceMs)
+    const onError = (error: string): void => setAnswer({ error })
+
+    let stop: (() => void) | undefined
+    const timer = setTimeout(() => {
+      stop = repeatWhileVisible({ delayMs: refreshMs, run, onError })
+    }, debounceMs)
     return () => {
       clearTimeout(timer)
-      outdated.abort()
+      stop?.()
     }
   }, [url, method, client])
 
@@ -98,7 +98,9 @@ export function UrlExplanation({
                 <div key={title}>
                   <dt>{title}</dt>
                   {lines.map((line) => (
-                    <dd>{line}</dd>
+                    <dd>
+                      <WithCode text={line} />
+                    </dd>
                   ))}
                 </div>
               ))}
