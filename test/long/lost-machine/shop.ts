@@ -35,7 +35,7 @@ for id in $ids; do [ -s "/uploads/$id" ] && echo "$id complete" || echo "$id lac
 
 const fill = `#!/bin/sh -e
 mkdir /uploads/earlier && cd /uploads/earlier
-head -c ${earlierUploads * 2000} /dev/urandom | split -a 4 -b 2000
+for id in $(seq ${earlierUploads}); do printf '%02000d' "$id" >"$id"; done
 psql -q -h db -U postgres -c "create table products as
   select repeat(md5(id::text), 30) from generate_series(1, ${databaseMb * 1000}) id"
 `
