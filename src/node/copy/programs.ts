@@ -25,8 +25,10 @@ const packageOf = {
   find: 'findutils',
   xargs: 'findutils',
   cp: 'coreutils',
+  dd: 'coreutils',
   du: 'coreutils',
   sync: 'coreutils',
+  touch: 'coreutils',
 } as const
 const maxErrorLength = 400
 

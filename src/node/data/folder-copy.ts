@@ -1,5 +1,6 @@
 // The copy of one place in a folder of meshd's, and the commands that bring it up to date.
 import { lstat, mkdir, realpath } from 'node:fs/promises'
+import { join } from 'node:path'
 import {
   PathList,
   type ListFolder,
@@ -20,6 +21,9 @@ export interface PlaceBaseline extends TreeBaseline {
   /** When all files were last copied. */
   readonly freshAtMs: number
 }
+
+/** A path that reads the same as bytes and as text, and so can be an argument. */
+const asciiPath = /^[ -~]+$/
 
 /** A copy that lasts as long as this object. `consistent-copy.ts` fills it. */
 export class FolderCopy {
@@ -74,15 +78,15 @@ export class FolderCopy {
 
     // A file is replaced, because an earlier copy may share it. But ext4 starts to flush a file that replaces
     // another, so a large file that is not shared is overwritten.
+    const commands = []
     const own = []
     const others = []
     for (const file of scan.largeFiles) {
-      const name = Buffer.concat([Buffer.from(`${this.folder}/`), Buffer.from(file, 'latin1')])
-      if ((await lstat(name).catch(() => null))?.nlink === 1) own.push(file)
-      else others.push(file)
+      if (!(await this.#isOwnFile(file))) others.push(file)
+      else if (isLive || !asciiPath.test(file)) own.push(file)
+      else commands.push(...this.#overwriting(file))
     }
 
-    const commands = []
     if (own.length > 0) {
       commands.push(pass('changed', await lists.write(new PathList(own).bytes), true))
     }
@@ -96,6 +100,29 @@ export class FolderCopy {
   async addJournals(): Promise<void> {
     const { kind, path, journals } = this.place
     if (kind === 'file') await journals?.applyTo(fileInCopy(this.folder, path))
+  }
+
+  /** Whether the copy has a regular file at a path without links, and shares it with no other. */
+  async #isOwnFile(file: string): Promise<boolean> {
+    const name = Buffer.concat([Buffer.from(`${this.folder}/`), Buffer.from(file, 'latin1')])
+    const stats = await lstat(name).catch(() => null)
+    if (stats?.isFile() !== true || stats.nlink > 1) return false
+    return name.equals(await realpath(name, 'buffer'))
+  }
+
+  /**
+   * Returns the commands that overwrite a file while nothing writes to it, in a quarter of rsync's time. The last
+   * pass adds the attributes, and copies the file again if it has shrunk.
+   */
+  #overwriting(file: string): CopyCommand[] {
+    const from = join(this.place.realPath, file)
+    const to = join(this.folder, file)
+    const job = { access: 'copy', read: [this.place.realPath], write: [this.folder] } as const
+    const flags = ['bs=1M', 'conv=notrunc,nocreat', 'iflag=nofollow,nonblock', 'status=none']
+    return [
+      { program: 'dd', args: [`if=${from}`, `of=${to}`, ...flags], job },
+      { program: 'touch', args: ['--no-create', '-m', `--reference=${from}`, to], job },
+    ]
   }
 
   /**

@@ -91,6 +91,27 @@ test('a place that changes during a shared first copy is copied again alone', as
   folders.assertEqual()
 })
 
+test('large files are overwritten in the pause, whatever their names and their new sizes', async () => {
+  await using folders = await createFolders(1)
+  const live = join(folders.path, '1')
+  const files = `same longer shorter "$(printf 'caf\\351')"`
+  shellIn(live, `mkdir ../other; for it in ${files} ../other/table; do yes | head -c 5M >$it; done`)
+  shellIn(live, 'ln -s ../other linked')
+  await folders.update()
+  const inodes = () => shellIn(`${live}.copy`, 'stat -c %i same longer caf*')
+  const before = inodes()
+
+  shellIn(
+    live,
+    `touch -r same time; for it in ${files}; do echo new 1<>$it; done; touch -r time same
+    echo more >>longer; truncate -s 4500K shorter; rm linked; mkdir linked; cp longer linked/table`,
+  )
+  await folders.finish()
+  folders.assertEqual()
+  assert.equal(inodes(), before)
+  assert.equal(shellIn(folders.path, 'head -n 1 other/table'), 'y\n')
+})
+
 test('the scan of a place ends at the limit of size, and the others are scanned whole', async () => {
   await using folders = await createFolders(3)
   shellIn(folders.path, 'for i in $(seq 9); do fallocate -l 1M 2/$i; done')
