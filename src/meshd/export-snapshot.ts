@@ -24,8 +24,8 @@ export async function exportSnapshot(
   path: string,
   unlockKeyFile: string | undefined,
 ): Promise<string> {
-  const kept = await listSnapshotFiles(new FsDisk(dataDir))
-  if (kept.length === 0) throw failure(`${dataDir} has none`)
+  const retained = await listSnapshotFiles(new FsDisk(dataDir))
+  if (retained.length === 0) throw failure(`${dataDir} has none`)
 
   await using scope = new AsyncDisposableStack()
   scope.use(await lockDataDir(dataDir))
@@ -41,7 +41,7 @@ export async function exportSnapshot(
     }
   }
 
-  for (const { file, takenAtMs } of kept) {
+  for (const { file, takenAtMs } of retained) {
     const content = await openSnapshotFile(disk, file)
       .load()
       .catch(() => null)

@@ -148,9 +148,9 @@ export const isNdots = (option: string): boolean => /^ndots\b/.test(option)
 
 /** Returns the `DnsOptions` with which the engine's resolver forwards names without a dot. */
 export function forwardingOptions(options: readonly string[]): string[] {
-  const kept = options.filter((option) => !isNdots(option))
+  const retained = options.filter((option) => !isNdots(option))
   // An empty list would inherit the host's options.
-  return kept.length > 0 ? kept : ['edns0']
+  return retained.length > 0 ? retained : ['edns0']
 }
 
 /** The option of a bridge that can forbid traffic between its containers. Swarm's overlays ignore it. */

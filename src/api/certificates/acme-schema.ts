@@ -88,10 +88,10 @@ export function applyAcmeChange(
   const isEnabled = Enabled ?? (current !== undefined || !onlyRemoves)
   if (!isEnabled) return undefined
 
-  const kept = Object.entries(current ?? {}).filter(
+  const retained = Object.entries(current ?? {}).filter(
     ([name]) => !Removed.some((one) => one === name),
   )
-  const acme: AcmeSettings = { ...Object.fromEntries(kept), ...changed }
+  const acme: AcmeSettings = { ...Object.fromEntries(retained), ...changed }
   if (acme.Dns !== undefined) checkDns(acme.Dns, catalog)
   else if (acme.Challenge === 'dns-01') {
     throw badRequest('dns-01 needs a DNS provider', undefined, 'add --acme-dns PROVIDER')

@@ -182,8 +182,8 @@ const update = (object: NewObject): Change => ({ kind: 'update', object, ifVersi
 
 /** Drops the claims that the saved object lacks, in case two objects have since swapped names. */
 function releaseClaims({ kind, id, claims, body }: StoredObject, saved: NewObject): Change {
-  const keptClaims = claims.filter((claim) => saved.claims.includes(claim))
-  return update({ kind, id, claims: keptClaims, body })
+  const retainedClaims = claims.filter((claim) => saved.claims.includes(claim))
+  return update({ kind, id, claims: retainedClaims, body })
 }
 
 function isSame(existing: StoredObject, saved: NewObject): boolean {

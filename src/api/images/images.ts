@@ -79,8 +79,8 @@ export const removeImage: ApiHandler<'DELETE /mesh/images/{*}'> = async (context
   const removal = await retryOnContention(context, async ({ catalog }): Promise<ImageRemoval> => {
     const { tags, images } = select(catalog, request.reference)
     const users = imageUsersOf(catalog)
-    const keptTags = catalog.list('image-tag').filter((tag) => !tags.includes(tag))
-    const stillTagged = new Set(keptTags.map(digestOfTag))
+    const retainedTags = catalog.list('image-tag').filter((tag) => !tags.includes(tag))
+    const stillTagged = new Set(retainedTags.map(digestOfTag))
     const untagged = images.filter(({ id }) => !stillTagged.has(id))
     const unused = untagged.filter(({ id }) => !users.has(id))
     const services = listOf(untagged.flatMap(({ id }) => [...(users.get(id) ?? [])]))

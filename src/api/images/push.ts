@@ -71,9 +71,9 @@ export const validatePush: ApiHandler<'POST /mesh/images/validate'> = async (con
   checkPlatform(catalog, name, Platform)
   const located = await context.deps.blobs.locate(Blobs)
   const Missing = [...new Set(Blobs)].filter((blob) => !located.has(blob))
-  const kept = await context.deps.blobs.store.listUploads()
+  const retained = await context.deps.blobs.store.listUploads()
   const Offsets = Object.fromEntries(
-    kept.filter((it) => Missing.includes(it.Digest)).map((it) => [it.Digest, it.bytes]),
+    retained.filter((it) => Missing.includes(it.Digest)).map((it) => [it.Digest, it.bytes]),
   )
   const PresentBytes = Blobs.reduce((sum, blob) => sum + (located.get(blob)?.Size ?? 0), 0)
   sendJson(request, 200, { Missing, Offsets, PresentBytes })

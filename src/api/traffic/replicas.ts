@@ -45,7 +45,7 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
   if ((sleep ?? scale) === null || stored === 0 || modeView(spec.Mode).kind !== 'replicated') {
     return asSubmitted
   }
-  const kept = { ...spec, Mode: { Replicated: { Replicas: stored } } }
+  const retained = { ...spec, Mode: { Replicated: { Replicas: stored } } }
   const state = trafficStateOf(catalog, before.id)
   const submitted = spec.Mode?.Replicated?.Replicas
   const { name } = before
@@ -55,13 +55,16 @@ export function withStoredCount<Spec extends Omit<ServiceSpec, 'Name'>>(
     const wasAsleep = !isOnlyChange && mayHaveReadZero(state, before, nowMs)
     if (!isAsleep(state, before) && !wasAsleep) return asSubmitted
     const warning = `the count 0 is ignored, because ${name} wakes for its next client; \`meshctl service stop ${name}\` stops it`
-    return { spec: kept, warnings: isOnlyChange || wasAsleep ? [warning] : [] }
+    return { spec: retained, warnings: isOnlyChange || wasAsleep ? [warning] : [] }
   }
 
   if (scale === null || trafficSettingsOf(spec.Labels ?? {}).scale === null) return asSubmitted
   const current = before.mesh.isStopped ? stored : replicasOfSpec(state, before)
   const warning = `the count ${submitted} is ignored, because ${scaleLabel} has chosen ${current}; change the range of that label instead`
-  return { spec: kept, warnings: submitted === undefined || submitted === current ? [] : [warning] }
+  return {
+    spec: retained,
+    warnings: submitted === undefined || submitted === current ? [] : [warning],
+  }
 }
 
 /**

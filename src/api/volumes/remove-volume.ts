@@ -265,9 +265,9 @@ async function removeHome(
       continue
     }
     // Such a node may have its copy on a disk that is not mounted.
-    const isKept = staying.has(node.id) || record.isOtherFolder === true
-    const isRemoved = !isKept && (await removeCopy(context, name, node.id).catch(() => false))
-    if (isKept || (!isRemoved && hasCopy(record))) remaining.push(node.id)
+    const isSpared = staying.has(node.id) || record.isOtherFolder === true
+    const isRemoved = !isSpared && (await removeCopy(context, name, node.id).catch(() => false))
+    if (isSpared || (!isRemoved && hasCopy(record))) remaining.push(node.id)
   }
 
   const copies = listCopies(view, volume)

@@ -138,10 +138,10 @@ export class MeshClient implements Disposable {
   }
 
   /** Downloads a backup of the catalog. It contains all secrets of the cluster. */
-  async saveSnapshot(keptId?: string): Promise<Buffer> {
-    const { chunks } = await (keptId === undefined
+  async saveSnapshot(savedId?: string): Promise<Buffer> {
+    const { chunks } = await (savedId === undefined
       ? this.#stream('GET /mesh/snapshot')
-      : this.#stream('GET /mesh/snapshots/{}', keptId))
+      : this.#stream('GET /mesh/snapshots/{}', savedId))
     return buffer(chunks)
   }
 

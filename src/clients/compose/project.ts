@@ -60,10 +60,10 @@ export function finishProject(model: ComposeFile, context: ProjectContext): Comp
   // Entries that only inactive services use are left out.
   const named = <T extends ComposeVolume>(kind: ResourceKind, entries?: Record<string, T>) => {
     const [used, declared] = [active, all].map((services) => usedKeys(services, kind))
-    const kept = Object.entries(entries ?? {}).filter(
+    const retained = Object.entries(entries ?? {}).filter(
       ([key]) => used?.has(key) || !declared?.has(key),
     )
-    return Object.fromEntries(kept.map(([key, entry]) => [key, withName(entry, key, name)]))
+    return Object.fromEntries(retained.map(([key, entry]) => [key, withName(entry, key, name)]))
   }
 
   const project: ComposeProject = {

@@ -22,7 +22,7 @@ export function keepOwnLabels(
   const ports = [{ protocol: 'tcp', targetPort: 80 }]
   const { routers, backends } = readTraefikLabels({ name: 'traefik', labels, ports }).declarations
   const all = Object.entries(labels)
-  const kept = all.filter(([label]) => /^traefik\.(?:http|tcp)\.middlewares\./i.test(label))
+  const retained = all.filter(([label]) => /^traefik\.(?:http|tcp)\.middlewares\./i.test(label))
 
   for (const { protocol, name, backend, entryPoints: wanted, problem } of routers) {
     const prefix = `${protocol}.routers.${name}`
@@ -44,8 +44,8 @@ export function keepOwnLabels(
 
     const dropped =
       backend === 'api@internal' && !hasApi ? /\.(?:service|middlewares)$/i : /\.service$/i
-    kept.push(...own.filter(([label]) => !dropped.test(label)))
-    kept.push([`traefik.${prefix}.service`, isSelf ? 'api@internal' : backend])
+    retained.push(...own.filter(([label]) => !dropped.test(label)))
+    retained.push([`traefik.${prefix}.service`, isSelf ? 'api@internal' : backend])
   }
-  return Object.fromEntries(kept)
+  return Object.fromEntries(retained)
 }

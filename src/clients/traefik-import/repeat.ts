@@ -42,9 +42,12 @@ function canonicalText(value: unknown): string {
   return ['""', '[]', '{}'].includes(sorted) ? '' : sorted
 }
 
-function filterFields<T extends object>(object: T, isKept: (key: keyof T & string) => boolean): T {
+function filterFields<T extends object>(
+  object: T,
+  isWanted: (key: keyof T & string) => boolean,
+): T {
   return Object.fromEntries(
-    Object.entries(object).filter(([key]) => isKept(key as keyof T & string)),
+    Object.entries(object).filter(([key]) => isWanted(key as keyof T & string)),
   ) as T
 }
 

@@ -99,9 +99,9 @@ export class DnsZone {
       .toSorted((left, right) => Number(left.isInternal) - Number(right.isInternal))
       .map((network) => {
         const ofEdge = edgeNames.find((it) => it.network === network.name)?.names ?? []
-        const kept = known.get(network)
-        return kept?.edgeNames.join() === ofEdge.join()
-          ? kept
+        const retained = known.get(network)
+        return retained?.edgeNames.join() === ofEdge.join()
+          ? retained
           : new NetworkNames(network, self, ofEdge)
       })
     const networksById = new Map<string, NetworkNames[]>()

@@ -65,7 +65,7 @@ const pathVariables = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR', '
  * The environment variables that the ingress keeps. The rest of the daemon's environment may hold
  * credentials, such as a join token.
  */
-const keptVariables = new Set([
+const inheritedVariables = new Set([
   ...pathVariables,
   ...'NODE_USE_SYSTEM_CA LD_LIBRARY_PATH UV_THREADPOOL_SIZE RES_OPTIONS'.split(' '),
   'MALLOC_MMAP_THRESHOLD_',
@@ -93,9 +93,9 @@ const nameCopies = passFolder(plan.nameCopiesDir ?? null)
 const spool = passFolder(process.env[spoolVariable] ?? null)
 const error = becomeUser(plan.user)
 if (error === null) {
-  const kept = Object.entries(process.env).filter(([name]) => keptVariables.has(name))
+  const retained = Object.entries(process.env).filter(([name]) => inheritedVariables.has(name))
   execute(confine(), {
-    ...Object.fromEntries(kept),
+    ...Object.fromEntries(retained),
     ...(cache !== null && { NODE_COMPILE_CACHE: cache }),
     ...(nameCopies !== null && { [nameCopiesVariable]: nameCopies }),
     ...(spool !== null && { [spoolVariable]: spool }),

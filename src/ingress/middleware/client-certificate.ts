@@ -73,8 +73,8 @@ function formatName(name: object | undefined, attributes: readonly string[]): st
   return attributes
     .flatMap((attribute) => {
       const all = [values[attribute === 'SN' ? 'serialNumber' : attribute] ?? []].flat()
-      const kept = attribute === 'CN' || attribute === 'SN' ? all.slice(-1) : all
-      return kept.flatMap((value) => (value === '' ? [] : `${attribute}=${value}`))
+      const retained = attribute === 'CN' || attribute === 'SN' ? all.slice(-1) : all
+      return retained.flatMap((value) => (value === '' ? [] : `${attribute}=${value}`))
     })
     .join(',')
 }

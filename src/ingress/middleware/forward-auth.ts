@@ -190,9 +190,9 @@ const valueOf = (fields: TextFields, wanted: string): string | undefined =>
 function addCookies({ fields }: EdgeResponse, { authCookies }: EdgeRequest): void {
   if (authCookies.length === 0) return
   const names = new Set(authCookies.map(cookieNameOf))
-  const kept = fields.values(setCookieName).filter((cookie) => !names.has(cookieNameOf(cookie)))
+  const retained = fields.values(setCookieName).filter((cookie) => !names.has(cookieNameOf(cookie)))
   fields.remove(setCookieName)
-  for (const cookie of [...kept, ...authCookies]) fields.add(setCookieName, ascii(cookie))
+  for (const cookie of [...retained, ...authCookies]) fields.add(setCookieName, ascii(cookie))
 }
 
 const portOf = ({ host, hostname, isForwardedHttps, isTls }: EdgeRequest): string =>

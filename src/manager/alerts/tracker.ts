@@ -143,10 +143,10 @@ function cut(text: string, maxBytes: number): string {
   const line = text.replace(/\p{Cc}+/gu, ' ')
   if (byteLength(line) <= maxBytes) return line
   let bytes = '...'.length
-  const kept = Array.from(line.slice(0, maxBytes)).filter(
+  const retained = Array.from(line.slice(0, maxBytes)).filter(
     (it) => (bytes += byteLength(it)) <= maxBytes,
   )
-  return `${kept.join('')}...`
+  return `${retained.join('')}...`
 }
 
 /** Renders a condition as it is stored and sent. Its texts are cut, because parts come from workers. */

@@ -95,15 +95,15 @@ export class Allocator {
     const hasVips = serving.EndpointSpec?.Mode !== 'dnsrr'
     const overlayIds = [service.Spec, stable].flatMap((spec) => overlayIdsOf(spec?.TaskTemplate))
     const wanted = hasVips ? [...new Set(overlayIds)] : []
-    const kept = before.filter(
+    const retained = before.filter(
       ({ NetworkID: id }) =>
         hasVips && this.network(id) && (wanted.includes(id) || isStillUsed(id)),
     )
     const added = wanted
-      .filter((id) => !kept.some(({ NetworkID }) => NetworkID === id))
+      .filter((id) => !retained.some(({ NetworkID }) => NetworkID === id))
       .flatMap((id) => this.#allocateVirtualIp(id, service.Spec.Name) ?? [])
-    if (added.length === 0 && kept.length === before.length) return service
-    const VirtualIPs = [...kept, ...added]
+    if (added.length === 0 && retained.length === before.length) return service
+    const VirtualIPs = [...retained, ...added]
     return { ...service, Endpoint: { ...endpoint, ...(VirtualIPs.length > 0 && { VirtualIPs }) } }
   }
 

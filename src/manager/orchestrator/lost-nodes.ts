@@ -229,8 +229,8 @@ function settle(changeSet: ChangeSet, task: TaskView, successors: readonly TaskV
   // A reboot has ended the task, so a successor is given up only after the node has reported on it.
   const record = changeSet.recordOf(task)
   const isConfirmed = record !== undefined && record.isUnconfirmed !== true
-  const isKept = hasReturned && (isConfirmed || successors.length === 0)
-  if (!isKept && rescheduleAfterMs(changeSet, task) !== Infinity) return
+  const isRetained = hasReturned && (isConfirmed || successors.length === 0)
+  if (!isRetained && rescheduleAfterMs(changeSet, task) !== Infinity) return
   changeSet.unmarkTask(task, 'IsLost')
   // A successor that has found no node is dropped, so that an update replaces the task in its turn.
   for (const other of changeSet.tasksOf(task.serviceId)) {

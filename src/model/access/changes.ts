@@ -121,8 +121,8 @@ function lossOf(former: AccessWay, way: AccessWay): Pick<WayChange, 'lost'> {
   const lost = before
     .filter((caller) => !isAmong(caller, after))
     .map((caller) => {
-      const isPartlyKept = after.some((it) => isAmong(it, [caller]))
-      return `${isPartlyKept ? 'other calls of ' : ''}${describeAllowed(caller)}`
+      const isPartlyAllowed = after.some((it) => isAmong(it, [caller]))
+      return `${isPartlyAllowed ? 'other calls of ' : ''}${describeAllowed(caller)}`
     })
   return lost.length > 0 ? { lost: [...new Set(lost)] } : {}
 }

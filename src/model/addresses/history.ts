@@ -30,8 +30,8 @@ export function recordHolder(
     (holder?.id === Move.To || nowMs - Move.AtMs >= moveTimeoutMs || isInFuture(Move.AtMs, nowMs))
   if (!hasChanged && !isMoveOver) return null
 
-  const kept = { ...settings, ...(Move && !isMoveOver && { Move }) }
-  if (!hasChanged) return { ...kept, History }
+  const retained = { ...settings, ...(Move && !isMoveOver && { Move }) }
+  if (!hasChanged) return { ...retained, History }
   const change: HolderChange = {
     Index: (last?.Index ?? -1) + 1,
     NodeID: holder.id,
@@ -40,7 +40,7 @@ export function recordHolder(
     SinceMs: Math.min(nowMs, holder.record?.sinceMs ?? nowMs),
     RecordedAtMs: nowMs,
   }
-  return { ...kept, History: [...History, change].slice(-maxHistory) }
+  return { ...retained, History: [...History, change].slice(-maxHistory) }
 }
 
 /**

@@ -10,7 +10,7 @@ import {
 } from './certificate.ts'
 import { servedCertificate } from './derive-credentials.ts'
 import {
-  isKeptFromStaging,
+  isSparedFromStaging,
   orderableNames,
   whyNotOrderable,
   type CertificateDemand,
@@ -77,8 +77,9 @@ export function reportCertificates(
 
   const stored = certificatesOf(catalog).map((certificate): CertificateReport => {
     const names = byCertificate.get(certificate.id) ?? []
-    const isKept = (name: string): boolean => isKeptFromStaging(catalog, name, demand.acme, nowMs)
-    const OrderedNames = names.filter((name) => orderable.has(name) && !isKept(name))
+    const isSpared = (name: string): boolean =>
+      isSparedFromStaging(catalog, name, demand.acme, nowMs)
+    const OrderedNames = names.filter((name) => orderable.has(name) && !isSpared(name))
     const orders = OrderedNames.flatMap((name) => orderFor(catalog, name)?.body ?? [])
     const Status = statusOf(certificate.body, names.length > 0, orders.length > 0, nowMs)
     const report = { ...describe(certificate), Status, OrderedNames, ...describeFailure(orders) }
@@ -86,7 +87,8 @@ export function reportCertificates(
     if (OrderedNames.length > 0) {
       return { ...report, RenewAt: formatRfc3339(plannedRenewalMs(catalog, certificate)) }
     }
-    const why = whyNotOrderable(names[0], demand.acme) ?? (isKept(names[0]) ? stagingReason : null)
+    const why =
+      whyNotOrderable(names[0], demand.acme) ?? (isSpared(names[0]) ? stagingReason : null)
     return why === null ? report : { ...report, LastError: `it will not be renewed: ${why}` }
   })
 

@@ -94,15 +94,15 @@ export function refreshKeys(
 
   const keys = edgeKeysOf(catalog)
   const Holders = holdersOf(catalog)
-  const kept = new Set(keys?.Holders).isSubsetOf(new Set(Holders)) ? keys : undefined
+  const retained = new Set(keys?.Holders).isSubsetOf(new Set(Holders)) ? keys : undefined
   // The absolute value keeps a clock that was set back from stalling the rotation.
-  if (kept !== undefined && Math.abs(nowMs - kept.TicketKeysAtMs) < ticketKeyPeriodMs) {
-    if (jsonEqual(kept.Holders, Holders)) return changes
-    return [...changes, put(catalog, edgeKeysKind, { ...kept, Holders })]
+  if (retained !== undefined && Math.abs(nowMs - retained.TicketKeysAtMs) < ticketKeyPeriodMs) {
+    if (jsonEqual(retained.Holders, Holders)) return changes
+    return [...changes, put(catalog, edgeKeysKind, { ...retained, Holders })]
   }
 
   // Rotate the ticket keys, and renew the default certificate if it is due.
-  const [current, next = generate.ticketKey()] = kept?.TicketKeys ?? []
+  const [current, next = generate.ticketKey()] = retained?.TicketKeys ?? []
   const isFresh =
     keys !== undefined &&
     isValidAt(keys.DefaultCertificate, nowMs) &&

@@ -93,7 +93,7 @@ export function orderableNames({ acme, names }: CertificateDemand): string[] {
 }
 
 /** Whether a name gets no order, because a staging CA would replace its working certificate. */
-export const isKeptFromStaging = (
+export const isSparedFromStaging = (
   catalog: CatalogReader,
   name: string,
   acme: AcmeSettings | null,
@@ -131,7 +131,7 @@ export function planOrders(
     !certificatesFor(catalog, name).some((one) => isSufficient(catalog, one, directory, nowMs))
   const needed = new Set(
     orderableNames(demand).filter(
-      (name) => needsOrder(name) && !isKeptFromStaging(catalog, name, acme, nowMs),
+      (name) => needsOrder(name) && !isSparedFromStaging(catalog, name, acme, nowMs),
     ),
   )
 

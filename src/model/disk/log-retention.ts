@@ -36,7 +36,7 @@ export const savedLogLimits: {
   node: { logs: 5000, bytes: 128 * 1024 * 1024 },
 }
 
-const keptMs = 7 * 24 * 3_600_000
+const retentionMs = 7 * 24 * 3_600_000
 
 /** A failure begins a new series if the same version of its service has not failed for this long. */
 const seriesGapMs = 3_600_000
@@ -56,11 +56,11 @@ export const isFirstFailure = (
 
 /** Lists the logs that are too old, or beyond the limit of their service or of the node. */
 export function findSurplusLogs(logs: readonly SavedLog[], nowMs: number): SavedLog[] {
-  const recent = logs.filter(({ atMs }) => nowMs - atMs < keptMs)
+  const recent = logs.filter(({ atMs }) => nowMs - atMs < retentionMs)
   const byService = Map.groupBy(recent, ({ serviceId }) => serviceId)
   const candidates = [...byService.values()].flatMap((own) => fitInto(own, savedLogLimits.service))
-  const kept = new Set(fitInto(candidates, savedLogLimits.node))
-  return logs.filter((log) => !kept.has(log))
+  const retained = new Set(fitInto(candidates, savedLogLimits.node))
+  return logs.filter((log) => !retained.has(log))
 }
 
 /** Selects the first failures and then the other logs, each from the newest on, up to a limit. */

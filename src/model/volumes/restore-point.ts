@@ -138,7 +138,7 @@ declare module '../catalog-object.ts' {
   }
 }
 
-/** How long a restore point is kept. */
+/** How long a restore point stays. */
 export const restorePointRetentionMs: number = 7 * 86_400_000
 
 /** How many restore points an owner keeps. */

@@ -55,18 +55,18 @@ export async function requireReplaceable(
   const disks = []
   for (const part of ['', ...mounts]) disks.push(await measurePart(place, copy, part, signal))
 
-  const keptBytes = asideBytes ?? disks.reduce((sum, { liveBytes }) => sum + liveBytes, 0)
+  const savedBytes = asideBytes ?? disks.reduce((sum, { liveBytes }) => sum + liveBytes, 0)
   const roomAt = mayUseReserve ? freeBytes : usableBytes
-  if (keptBytes > 0 && keptBytes > (await roomAt(paths.directory))) {
+  if (savedBytes > 0 && savedBytes > (await roomAt(paths.directory))) {
     throw copyFault(
-      `${path} cannot be renamed, and the disk of ${paths.directory} has no room to keep its ${humanBytes(keptBytes)}`,
+      `${path} cannot be renamed, and the disk of ${paths.directory} has no room to keep its ${humanBytes(savedBytes)}`,
       dataRemedies.freeSpaceOrMoveFiles,
     )
   }
 
-  const ownDisk = keptBytes > 0 ? (await stat(paths.directory)).dev : null
+  const ownDisk = savedBytes > 0 ? (await stat(paths.directory)).dev : null
   for (const { folder, liveBytes, copyBytes } of disks) {
-    const takenBytes = (await stat(folder)).dev === ownDisk ? keptBytes : 0
+    const takenBytes = (await stat(folder)).dev === ownDisk ? savedBytes : 0
     if (copyBytes - liveBytes <= Math.max(0, (await roomAt(folder)) - takenBytes)) continue
     throw copyFault(`the disk of ${folder} has too little space`, dataRemedies.freeSpace)
   }

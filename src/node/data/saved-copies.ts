@@ -115,12 +115,12 @@ export async function readBaseline(copy: SavedCopy, nowMs: number): Promise<Plac
 /** Deletes the copies of a volume that none of these restore points has. */
 export async function removeSavedCopies(
   paths: VolumePaths,
-  keptIds: ReadonlySet<string>,
+  retainedIds: ReadonlySet<string>,
 ): Promise<void> {
   const copies = await listSavedCopies(paths)
-  const isKept = (copy: SavedCopy): boolean =>
-    [...pointsOf(copy), copy.state.installedFor ?? ''].some((id) => keptIds.has(id))
-  const unused = copies.filter((copy) => !isKept(copy))
+  const isRetained = (copy: SavedCopy): boolean =>
+    [...pointsOf(copy), copy.state.installedFor ?? ''].some((id) => retainedIds.has(id))
+  const unused = copies.filter((copy) => !isRetained(copy))
 
   // The states go first, so that no backup takes the rest for the whole, and no copy builds on it.
   for (const { directory } of unused) {
@@ -139,7 +139,7 @@ export async function removeSavedCopies(
 
 interface PointCopyOptions {
   /** The other restore points whose copies must stay as they are. */
-  readonly keptIds: ReadonlySet<string>
+  readonly retainedIds: ReadonlySet<string>
   readonly nowMs: number
 }
 
@@ -147,7 +147,7 @@ interface PointCopyOptions {
 export class PointCopy extends FolderCopy {
   override readonly isDurable = true
   #saved: SavedCopy
-  /** The kept restore points that have `#saved`. */
+  /** The retained restore points that have `#saved`. */
   #sharers: readonly string[]
   #isChanging = false
   /** The number for a further copy. */
@@ -156,20 +156,20 @@ export class PointCopy extends FolderCopy {
   private constructor(
     place: Place,
     saved: SavedCopy,
-    keptIds: ReadonlySet<string>,
+    retainedIds: ReadonlySet<string>,
     nextNumber: number,
   ) {
     super(place, saved.data)
     this.#saved = saved
-    this.#sharers = pointsOf(saved).filter((id) => keptIds.has(id))
+    this.#sharers = pointsOf(saved).filter((id) => retainedIds.has(id))
     this.#nextNumber = nextNumber
   }
 
   /** Reads the state of a place's copies. It changes nothing. */
-  static async open(place: Place, { keptIds, nowMs }: PointCopyOptions): Promise<PointCopy> {
+  static async open(place: Place, { retainedIds, nowMs }: PointCopyOptions): Promise<PointCopy> {
     const all = await listSavedCopies(place.paths)
     const [newest = copyAt(place.paths, 0)] = all
-    const copyOf = (saved: SavedCopy) => new PointCopy(place, saved, keptIds, newest.number + 1)
+    const copyOf = (saved: SavedCopy) => new PointCopy(place, saved, retainedIds, newest.number + 1)
     for (const saved of all) {
       const baseline = await readBaseline(saved, nowMs)
       if (baseline !== null) return Object.assign(copyOf(saved), { baseline })

@@ -176,7 +176,7 @@ export class BlobStore {
     partial: string,
     expected: ExpectedBlob,
     stored: AsyncIterable<Buffer>,
-    isKept = () => false,
+    isRetained = () => false,
   ): Promise<ImageBlob> {
     const path = join(this.directory, partial)
     this.#partials.add(partial)
@@ -190,7 +190,7 @@ export class BlobStore {
       await this.#syncDirectory(this.directory)
       return blob
     } catch (error) {
-      if (!isKept()) await rm(path, { force: true })
+      if (!isRetained()) await rm(path, { force: true })
       throw noSpaceCodes.includes(codeOf(error)) ? this.#noSpace('it is full') : error
     } finally {
       this.#partials.delete(partial)

@@ -152,6 +152,6 @@ export function localSubnetsOf(
     const last = widest.at(-1)
     if (last === undefined || !blockContains(last, block.first)) widest.push(block)
   }
-  const kept = new Set(widest.toSorted((a, b) => b.size - a.size).slice(0, maxSubnets))
-  return widest.filter((block) => kept.has(block)).map(formatIpv4Block)
+  const retained = new Set(widest.toSorted((a, b) => b.size - a.size).slice(0, maxSubnets))
+  return widest.filter((block) => retained.has(block)).map(formatIpv4Block)
 }

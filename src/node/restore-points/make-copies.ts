@@ -18,7 +18,7 @@ import type { CopyContext, Quieting } from '../data/consistent-copy.ts'
 import { whilePaused } from '../data/pause.ts'
 import { requireTaskView, type Place } from '../data/place.ts'
 import { PointCopy } from '../data/saved-copies.ts'
-import { keptIdsOf, openCopiedVolume, type StepContext } from './step-context.ts'
+import { retainedIdsOf, openCopiedVolume, type StepContext } from './step-context.ts'
 
 /** What the making of a restore point uses. */
 export type MakingContext = StepContext & CopyContext
@@ -33,8 +33,8 @@ const refreshMs = 15_000
 const openingConcurrency = 50
 
 function openCopy(place: Place, { Id }: RestorePoint, context: StepContext): Promise<PointCopy> {
-  const keptIds = keptIdsOf(context.catalog()).difference(new Set([Id]))
-  return PointCopy.open(place, { keptIds, nowMs: context.clock.nowMs() })
+  const retainedIds = retainedIdsOf(context.catalog()).difference(new Set([Id]))
+  return PointCopy.open(place, { retainedIds, nowMs: context.clock.nowMs() })
 }
 
 /**

@@ -32,7 +32,7 @@ import {
   installRollback,
   prepareRollback,
 } from './roll-back.ts'
-import { keptIdsOf, type StepContext } from './step-context.ts'
+import { retainedIdsOf, type StepContext } from './step-context.ts'
 
 /** What the runner needs of the daemon. */
 export interface RestorePointRunnerDeps
@@ -265,9 +265,9 @@ export class RestorePointRunner implements AsyncDisposable {
   /** Removes the copies that no restore point has. While one is being made, any copy of its volumes may be its base. */
   async #removeUnusedCopies(points: readonly RestorePoint[]): Promise<void> {
     const { engine, catalog, log } = this.#deps
-    const keptIds = keptIdsOf(catalog())
+    const retainedIds = retainedIdsOf(catalog())
     const uses = points
-      .filter(({ Id }) => keptIds.has(Id))
+      .filter(({ Id }) => retainedIds.has(Id))
       .flatMap((point) => this.#ownVolumesOf(point).map(({ Name }) => ({ Name, point })))
     const usesByName = Map.groupBy(uses, ({ Name }) => Name)
 
@@ -283,7 +283,7 @@ export class RestorePointRunner implements AsyncDisposable {
 
       this.#enqueue([name], async () => {
         if (copied.get(name) === null) return
-        await removeSavedCopies(volumePaths(root, name), keptIdsOf(catalog())).catch(
+        await removeSavedCopies(volumePaths(root, name), retainedIdsOf(catalog())).catch(
           (error: unknown) =>
             log.warn(
               { volume: name, reason: describeFault(error) },

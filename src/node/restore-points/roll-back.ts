@@ -33,7 +33,7 @@ import {
   volumePaths,
   writeMarkerFile,
 } from '../volumes/volume-files.ts'
-import { keptIdsOf, openCopiedVolume, type StepContext } from './step-context.ts'
+import { retainedIdsOf, openCopiedVolume, type StepContext } from './step-context.ts'
 
 /** A volume, and the copy to which it returns. */
 interface Return {
@@ -81,7 +81,7 @@ export async function checkRollback(
   const views = point.Volumes.flatMap(({ ID }) => volumeById(catalog(), ID) ?? [])
   requireNoWriter(foreignUsersOf(await usersOfReturns(returns, context), views, catalog()))
 
-  const others = keptIdsOf(catalog()).difference(new Set([point.Id]))
+  const others = retainedIdsOf(catalog()).difference(new Set([point.Id]))
   const unshared = returns.filter(({ saved }) => others.isDisjointFrom(new Set(pointsOf(saved))))
   const renamed = await findRenamable(unshared, ({ saved }) => saved.data, signal)
   const reversals = await scanAll(

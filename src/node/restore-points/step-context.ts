@@ -23,7 +23,7 @@ export interface StepContext {
 const endedPhases: readonly RestorePointPhase[] = ['skipped', 'aborted', 'restored']
 
 /** Lists the ids of the restore points whose copies must stay. */
-export const keptIdsOf = (catalog: CatalogReader): Set<string> =>
+export const retainedIdsOf = (catalog: CatalogReader): Set<string> =>
   new Set(
     restorePointsOf(catalog).flatMap(([, { Id, Phase }]) =>
       endedPhases.includes(Phase) ? [] : Id,

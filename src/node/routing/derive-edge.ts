@@ -245,8 +245,9 @@ export class EdgeDeriver {
         this.#positions.getOrInsert(container ? anyContainer : serviceId, []).push(at)
       }
       const was = positions.get(upstream.key) ?? -1
-      const kept = hasSameSettings && jsonEqual(earlier[was], upstream) ? configs[was] : undefined
-      return kept ?? reuse(configs[was], build(upstream, compiled))
+      const retained =
+        hasSameSettings && jsonEqual(earlier[was], upstream) ? configs[was] : undefined
+      return retained ?? reuse(configs[was], build(upstream, compiled))
     })
     this.#part = { edge: reuse(edge, compiled.routes), edgeUpstreams }
   }

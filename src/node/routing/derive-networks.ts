@@ -222,9 +222,9 @@ export class NetworkDeriver {
     const context = contextOf(input, this.#derived.get(id))
     const endpointOf = (attachment: Attachment): NetworkEndpoint => {
       const last = context.previous.get(attachment.task.id)
-      const isKept = changes?.tasks.has(attachment.task.id) === false
+      const isUnchanged = changes?.tasks.has(attachment.task.id) === false
       const hasSameStack = last?.stack === stackOfTask(attachment.task, context)
-      return isKept && hasSameStack && last?.address === attachment.address
+      return isUnchanged && hasSameStack && last?.address === attachment.address
         ? last
         : taskEndpoint(attachment, context)
     }

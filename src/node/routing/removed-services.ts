@@ -48,7 +48,7 @@ export function withRemovedServices(
   const running = new Set(
     endpoints.filter(({ state }) => state !== 'down').map((it) => it.serviceId),
   )
-  const kept = removed
+  const retained = removed
     .filter(({ id }) => running.has(id))
     .map((service): NetworkService => {
       const vip = last?.services.find(({ id }) => id === service.id)?.vip
@@ -63,7 +63,7 @@ export function withRemovedServices(
     if (guard !== undefined) guards[id] = guard
   }
 
-  const services = [...network.services, ...kept]
+  const services = [...network.services, ...retained]
   return { ...network, endpoints, services, ...(Object.keys(guards).length > 0 && { guards }) }
 }
 

@@ -142,13 +142,13 @@ export class PortReadiness {
    * @returns Whether there is a new port to probe.
    */
   follow(probed: readonly number[], awaited: readonly number[]): boolean {
-    const kept = new Set(probed)
+    const retained = new Set(probed)
     for (const ports of [this.#closed, this.#onDemand, this.#recent]) {
-      for (const port of ports.keys()) if (!kept.has(port)) ports.delete(port)
+      for (const port of ports.keys()) if (!retained.has(port)) ports.delete(port)
     }
     this.#awaited = awaited
 
-    const added = kept.difference(this.#open).difference(this.#closed)
+    const added = retained.difference(this.#open).difference(this.#closed)
     for (const port of added) {
       this.#closed.add(port)
       this.#added.add(port)

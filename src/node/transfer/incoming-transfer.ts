@@ -419,11 +419,11 @@ export class IncomingTransfer {
     throw copyFault(what, dataRemedies.freeSpaceOrChooseNode)
   }
 
-  /** Creates the volume with `incoming`, which is empty unless `isKept`. */
+  /** Creates the volume with `incoming`, which is empty unless `isResumed`. */
   async #prepare(
     part: Part,
     labels: Readonly<Record<string, string>>,
-    isKept: boolean,
+    isResumed: boolean,
   ): Promise<void> {
     const { volume, paths } = part
     const destination = this.#destinationOf(part)
@@ -431,7 +431,7 @@ export class IncomingTransfer {
     if (!destination.isHome) await this.#requireUnused(volume, place)
     await createDestination(destination, place, labels)
     await this.#save(part, 'copying')
-    if (isKept) return
+    if (isResumed) return
     await removeTree(paths.incoming, this.#signal)
     await mkdir(paths.incoming)
   }
@@ -582,9 +582,9 @@ export class IncomingTransfer {
 
       // The way back needs a copy of each volume of the task, also of one that was empty.
       const { marker, isOtherFolder } = (await readFolder(paths, place.path)).record
-      const isEmptyKept = parts.length > 1 && marker?.id === volume.id && !isOtherFolder
+      const isEmptySetAside = parts.length > 1 && marker?.id === volume.id && !isOtherFolder
       const aside = await this.#asidePathOf(part)
-      const undo = await prepareUndo(place, aside, signal, isEmptyKept)
+      const undo = await prepareUndo(place, aside, signal, isEmptySetAside)
       plans.push({ ...part, undo })
     }
 

@@ -41,14 +41,14 @@ export async function findSparedParts(
 /**
  * Returns what an undo needs. It must be on the disk before anything changes.
  *
- * @param copy - Where the present data is kept, if there is any.
- * @param isEmptyKept - An empty folder is kept too.
+ * @param copy - Where the present data is set aside, if there is any.
+ * @param isEmptySetAside - An empty folder is set aside too.
  */
 export async function prepareUndo(
   place: Place,
   copy: string,
   signal: AbortSignal,
-  isEmptyKept = false,
+  isEmptySetAside = false,
 ): Promise<UndoRecord> {
   const { paths, path, kind } = place
   const isBroken = kind === 'plain' && (await classifyFolder(paths)) === 'broken'
@@ -60,7 +60,7 @@ export async function prepareUndo(
   await removeTree(outgoingPath(paths), signal)
   return {
     marker: await readMarkerFile(paths),
-    aside: basename(isFilled || (isEmptyKept && !isBroken) ? copy : outgoingPath(paths)),
+    aside: basename(isFilled || (isEmptySetAside && !isBroken) ? copy : outgoingPath(paths)),
     ...(kind !== 'plain' && { fixed: { path, identity: await identifyFolder(path) } }),
     spared: [...place.excluded],
   }
@@ -77,7 +77,7 @@ export async function replaceData(
 ): Promise<void> {
   const path = join(paths.directory, aside)
   if (fixed === undefined) {
-    // The last writes of the tasks belong to the copy that is kept. A move to an empty volume does not wait.
+    // The last writes of the tasks belong to the copy that is set aside. A move to an empty volume does not wait.
     if (path !== outgoingPath(paths)) await syncFileSystem(paths.directory, signal)
     return replaceByRename(paths.data, paths.incoming, path)
   }

@@ -56,7 +56,7 @@ export interface ProgramExit {
   readonly errors: string
 }
 
-const keptErrorLength = 8192
+const maxErrorPartLength = 8192
 /**
  * Time from SIGINT to SIGKILL when a program is stopped. restic needs it to remove its lock from
  * the repository.
@@ -231,8 +231,8 @@ async function awaitExit(
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     onErrors?.(text)
     const all = errors + text
-    const head = all.slice(0, keptErrorLength)
-    const tail = all.slice(keptErrorLength).slice(-keptErrorLength)
+    const head = all.slice(0, maxErrorPartLength)
+    const tail = all.slice(maxErrorPartLength).slice(-maxErrorPartLength)
     errors = head + tail
   })
 

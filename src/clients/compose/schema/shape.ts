@@ -239,16 +239,16 @@ export function listOf<T>(
     read(value, scope) {
       if (value.kind !== 'list' && allowsSingle !== true) reject(value.at, 'must be a list')
       const entries = value.kind === 'list' ? value.items : [value]
-      const kept = entries.filter(({ at }) => at.tag !== '!reset')
+      const retained = entries.filter(({ at }) => at.tag !== '!reset')
       return unique(
-        kept.flatMap((entry) => scope.diagnostics.attempt(() => item.read(entry, scope)) ?? []),
+        retained.flatMap((entry) => scope.diagnostics.attempt(() => item.read(entry, scope)) ?? []),
       )
     },
 
     merge(earlier, later, { isBetweenFiles, isSwarmCompatible, diagnostics }) {
       if (swarmKeyOf === undefined || !isBetweenFiles) return unique([...earlier, ...later])
 
-      const kept = earlier.filter((old) => {
+      const retained = earlier.filter((old) => {
         const successor = later.find((each) => swarmKeyOf(each) === swarmKeyOf(old))
         if (successor === undefined || later.some((each) => keyOf(each) === keyOf(old))) return true
         if (isSwarmCompatible) return false
@@ -257,7 +257,7 @@ export function listOf<T>(
         diagnostics.warnOfDifference(positionOf(successor as object), message)
         return true
       })
-      return unique([...kept, ...later])
+      return unique([...retained, ...later])
     },
 
     print: (items) =>

@@ -37,8 +37,8 @@ export function withFileAttributes(
     if (wanted === undefined || namesAttributes(service, kind, File)) return File
 
     const before = deployed.find((it) => it.kind === kind && it.file?.Name === File.Name)?.file
-    const isKept = wanted === 'foreign' || jsonEqual(before, { ...File, ...swarmAttributes })
-    return isKept ? (before ?? File) : { ...File, ...wanted }
+    const isRetained = wanted === 'foreign' || jsonEqual(before, { ...File, ...swarmAttributes })
+    return isRetained ? (before ?? File) : { ...File, ...wanted }
   }
 
   const { TaskTemplate } = service.spec

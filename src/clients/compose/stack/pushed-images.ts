@@ -38,12 +38,12 @@ const findBuilder = ({ services }: Stack, service: StackService): StackService |
  * Returns, by service name, the deployed spec whose image the service keeps. A long-running service
  * keeps its own image. A job or a new service follows the long-running services with that image name.
  */
-export function keptBuildsOf(
+export function deployedBuildsOf(
   stack: Stack,
   { deployed, images, takesNewest }: PushedImageContext,
 ): ReadonlyMap<string, ServiceSpec> {
-  const kept = new Map<string, ServiceSpec>()
-  if (takesNewest) return kept
+  const retained = new Map<string, ServiceSpec>()
+  if (takesNewest) return retained
 
   // Jobs come last: after a failed migration or a rollback, a job has the withdrawn build. A
   // service that the files no longer define has missed the later builds, and comes before the jobs.
@@ -63,9 +63,9 @@ export function keptBuildsOf(
     const own = candidates.find(({ Name }) => Name === service.spec.Name)
     const followsOthers = isJob(service.spec.Mode) && candidates.some((it) => rankOf(it) === 0)
     const source = own === undefined || followsOthers ? candidates[0] : own
-    if (source !== undefined) kept.set(service.spec.Name, source)
+    if (source !== undefined) retained.set(service.spec.Name, source)
   }
-  return kept
+  return retained
 }
 
 /**
@@ -80,7 +80,7 @@ export function checkPushedImages(
   diagnostics: Diagnostics,
 ): void {
   const { images, nowMs } = context
-  const kept = keptBuildsOf(stack, context)
+  const retained = deployedBuildsOf(stack, context)
   const describe = ({ Name, Digest, PushedAt }: ApiImage): string =>
     `${abbreviateImage(`${Name}@${Digest}`)}, pushed ${humanDuration(nowMs - Date.parse(PushedAt))} ago`
 
@@ -105,7 +105,7 @@ export function checkPushedImages(
         at,
         `the stack keeps ${abbreviateImage(image)}; --resolve-image always takes the newer ${describe(newest)}`,
       )
-    } else if (!kept.has(service.spec.Name) && !context.takesNewest) {
+    } else if (!retained.has(service.spec.Name) && !context.takesNewest) {
       diagnostics.warn(
         at,
         `the stack has no build to keep, and takes ${describe(used)}; ${buildRemedy}`,

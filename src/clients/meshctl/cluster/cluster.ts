@@ -40,13 +40,13 @@ const columns = { ID: 'ID', TakenAt: 'TAKEN AT', Age: 'AGE', Services: 'SERVICES
 
 /** `cluster snapshot ls`: lists the snapshots that the manager keeps by itself. */
 export async function listSnapshots({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const kept = await client.call('GET /mesh/snapshots')
-  const rows = kept.Snapshots.map(({ ID, TakenAt, Bytes, Services }) => {
+  const saved = await client.call('GET /mesh/snapshots')
+  const rows = saved.Snapshots.map(({ ID, TakenAt, Bytes, Services }) => {
     const Age = humanDuration(io.nowMs() - Date.parse(TakenAt))
     return { fields: { ID, TakenAt, Age, Services: String(Services), Size: humanBytes(Bytes) } }
   })
   printListing(io, columns, rows, flags)
-  if (kept.Error !== null) io.err(`warning: the current state was not saved: ${kept.Error}\n`)
+  if (saved.Error !== null) io.err(`warning: the current state was not saved: ${saved.Error}\n`)
 }
 
 /**

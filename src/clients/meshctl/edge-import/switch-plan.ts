@@ -148,9 +148,11 @@ function findClosingPorts({
   container,
   imported: { settings, innerPorts },
 }: SwitchFacts): string[] {
-  const kept = settings.EntryPoints.map(({ Name, Protocol }) => `${innerPorts[Name]}/${Protocol}`)
+  const retained = settings.EntryPoints.map(
+    ({ Name, Protocol }) => `${innerPorts[Name]}/${Protocol}`,
+  )
   return Object.keys(container.info.HostConfig.PortBindings ?? {})
-    .filter((port) => !kept.includes(port))
+    .filter((port) => !retained.includes(port))
     .map((port) => `Traefik's port ${port} closes, because the edge has no such entry point`)
 }
 

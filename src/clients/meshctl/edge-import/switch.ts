@@ -82,10 +82,10 @@ export async function switchToEdge(
 
   // The probes must not ask again about a loss or an opening that the operator has accepted.
   const { accept = [], timeoutMs } = flags
-  const kept = Routes.filter(
+  const retained = Routes.filter(
     (it) => it.State === 'active' || !accept.includes(`route:${routerNameOf(it)}`),
   )
-  const run = await withSites(context, facts.node, sitesOfRouters(kept, stored), {
+  const run = await withSites(context, facts.node, sitesOfRouters(retained, stored), {
     timeoutMs,
     accept,
     dead: siteNamesOf(lost.broken, stored),

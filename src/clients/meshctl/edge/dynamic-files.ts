@@ -260,7 +260,7 @@ export async function mergeDynamicFiles(
 function withoutDeadServices(document: JsonObject, file: string, warnings: string[]): JsonObject {
   const { http } = document
   if (!isJsonObject(http) || !isJsonObject(http['services'])) return document
-  const kept = entriesOf(http['services']).filter(([name, service]) => {
+  const retained = entriesOf(http['services']).filter(([name, service]) => {
     const isDead = listOf(fieldOf(fieldOf(service, 'loadbalancer'), 'servers'))
       .map((server) => fieldOf(server, 'url'))
       .some((url) => typeof url === 'string' && /^\w+:\/\/[\w.-]+:\w*[a-z]\w*(?:\/|$)/i.test(url))
@@ -271,7 +271,7 @@ function withoutDeadServices(document: JsonObject, file: string, warnings: strin
     }
     return !isDead
   })
-  return { ...document, http: { ...http, services: Object.fromEntries(kept) } }
+  return { ...document, http: { ...http, services: Object.fromEntries(retained) } }
 }
 
 /** Returns the entries of a `usersFile`. */

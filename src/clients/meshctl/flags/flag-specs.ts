@@ -129,9 +129,9 @@ export function mapFlag(flags: string, noun: string, path: SpecPath): FlagSpec {
       if (!values.has(name, `${name}-add`, `${name}-rm`)) return spec
       const before = (valueAt(spec, path) ?? {}) as Readonly<Record<string, string>>
       const removed = values.texts(`${name}-rm`) ?? []
-      const kept = Object.entries(before).filter(([key]) => !removed.includes(key))
+      const retained = Object.entries(before).filter(([key]) => !removed.includes(key))
       const added = { ...pairsOf(name, values), ...pairsOf(`${name}-add`, values) }
-      return withValue(spec, path, { ...Object.fromEntries(kept), ...added })
+      return withValue(spec, path, { ...Object.fromEntries(retained), ...added })
     },
   }
 }

@@ -105,9 +105,9 @@ export function mergePorts(change: ListChange<PortConfig>): readonly PortConfig[
   const { before, added, removed } = change
   const removals = removed.flatMap((text) => parsePublish('--publish-rm', text))
   const removedTargets = new Set(removals.map(targetKey))
-  const kept = before.filter((port) => !removedTargets.has(targetKey(port)))
+  const retained = before.filter((port) => !removedTargets.has(targetKey(port)))
   const existing = new Set(before.map(portKey))
-  const after = [...kept, ...added.filter((port) => !existing.has(portKey(port)))]
+  const after = [...retained, ...added.filter((port) => !existing.has(portKey(port)))]
   return after.toSorted((left, right) => (portKey(left) < portKey(right) ? -1 : 1))
 }
 

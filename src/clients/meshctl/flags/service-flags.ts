@@ -210,8 +210,10 @@ export const serviceFlags: readonly FlagSpec[] = [
     parse: (_flag, text) => [{ Spread: { SpreadDescriptor: parseSpread(text) } }],
     merge: ({ before, added, removed }) => {
       const removals = removed.map(parseSpread)
-      const kept = before.filter(({ Spread }) => !removals.includes(Spread?.SpreadDescriptor ?? ''))
-      return [...kept, ...added]
+      const retained = before.filter(
+        ({ Spread }) => !removals.includes(Spread?.SpreadDescriptor ?? ''),
+      )
+      return [...retained, ...added]
     },
   }),
   ...valueFlags(placementPath, {

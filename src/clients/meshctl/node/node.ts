@@ -182,10 +182,12 @@ export async function updateNode(
 
   const id = await retryOutOfSequence(async () => {
     const node = await session.client.call('GET /nodes/{}', name)
-    const kept = Object.entries(node.Spec.Labels ?? {}).filter(([key]) => !labelRm.includes(key))
+    const retained = Object.entries(node.Spec.Labels ?? {}).filter(
+      ([key]) => !labelRm.includes(key),
+    )
     const spec: NodeSpec = {
       ...node.Spec,
-      Labels: { ...Object.fromEntries(kept), ...added },
+      Labels: { ...Object.fromEntries(retained), ...added },
       ...(availability === undefined ? {} : { Availability: availability }),
       ...(role === undefined ? {} : { Role: role }),
     }

@@ -3,7 +3,7 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { imageLabel } from '#model/service.ts'
-import { checkPushedImages, keptBuildsOf } from '../../compose/stack/pushed-images.ts'
+import { checkPushedImages, deployedBuildsOf } from '../../compose/stack/pushed-images.ts'
 import type { Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
 import type { FlagValues } from '../flags/flag-values.ts'
@@ -37,7 +37,7 @@ export async function resolveImages(
     takesNewest: requested === 'always',
     nowMs: io.nowMs(),
   }
-  const keptBuilds = keptBuildsOf(stack, context)
+  const deployedBuilds = deployedBuildsOf(stack, context)
 
   const lookups = new Map<string, Promise<PinnedSpec>>()
   const registryAuths = new Map<string, string | null>()
@@ -48,8 +48,8 @@ export async function resolveImages(
     if (own !== undefined) {
       return withImageOf(withPinnedImage(bare, own.reference, [own.platform]), spec)
     }
-    const kept = keptBuilds.get(spec.Name)
-    if (kept !== undefined) return withImageOf(kept, spec)
+    const retained = deployedBuilds.get(spec.Name)
+    if (retained !== undefined) return withImageOf(retained, spec)
 
     const current = context.deployed.find(({ Name }) => Name === spec.Name)
     const isUnchanged = current?.Labels?.[imageLabel] === spec.Labels?.[imageLabel]

@@ -80,18 +80,19 @@ const keyOf = ({ service, condition, isRequired }: ServiceDependency): string =>
  */
 function withIndirectDependencies(steps: readonly ServiceStep[]): ServiceStep[] {
   const byName = new Map(steps.map((step) => [step.spec.Name, step]))
-  const isKept = ({ service }: ServiceDependency): boolean => byName.get(service)?.action === 'keep'
+  const isUnchanged = ({ service }: ServiceDependency): boolean =>
+    byName.get(service)?.action === 'keep'
   return steps.map((step) => {
     const reached = new Map(step.dependencies.map((each) => [keyOf(each), each]))
     for (const outer of reached.values()) {
-      if (!isKept(outer)) continue
+      if (!isUnchanged(outer)) continue
       for (const inner of byName.get(outer.service)?.dependencies ?? []) {
         const indirect = { ...inner, isRequired: outer.isRequired && inner.isRequired }
         reached.getOrInsert(keyOf(indirect), indirect)
       }
     }
     const dependencies = [...reached.values()].filter(
-      (each) => step.dependencies.includes(each) || !isKept(each),
+      (each) => step.dependencies.includes(each) || !isUnchanged(each),
     )
     return { ...step, dependencies }
   })

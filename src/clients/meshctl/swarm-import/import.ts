@@ -130,6 +130,6 @@ async function readConfiguration(
   if (role.kind !== 'none') return readTraefik(clients, role.service.ID)
 
   // A Traefik that moves as a service is read only to find its sites.
-  const kept = services.find(isTraefik)
-  return kept ? readTraefik(clients, kept.ID).catch(() => null) : null
+  const retained = services.find(isTraefik)
+  return retained ? readTraefik(clients, retained.ID).catch(() => null) : null
 }

@@ -112,7 +112,7 @@ export function planMove(facts: MoveFacts): MovePlan {
 
   const specs = services.map(({ Spec }) => Spec)
   if (state && role.kind === 'moves') specs.push(state.spec)
-  const asked = state ? { ...state, settings: edge } : keptTraefikOf(facts)
+  const asked = state ? { ...state, settings: edge } : stayingTraefikOf(facts)
   return {
     ...mergeConcerns([
       ...checkSeparation(facts, traefik),
@@ -149,7 +149,7 @@ function isResumed(
 }
 
 /** Returns the Traefik that moves as an ordinary service, if its configuration could be read. */
-function keptTraefikOf({ services, configuration, sides }: MoveFacts): AskedTraefik | null {
+function stayingTraefikOf({ services, configuration, sides }: MoveFacts): AskedTraefik | null {
   const id = services.find(isTraefik)?.ID
   const service = sides.there.services.find(({ ID }) => ID === id)
   if (service === undefined || configuration === null) return null
@@ -241,14 +241,14 @@ function planVerification(
 ) {
   const { edge } = sides.here
   const closing = closingPortsOf(traefik.spec, edge).map(({ PublishedPort }) => PublishedPort)
-  const isKept = (site: Site): boolean =>
+  const isRetained = (site: Site): boolean =>
     !isPageOfTraefik(site, routes) && !(role.kind === 'moves' && closing.includes(site.port))
   const isShared = ({ port }: Site): boolean =>
     edge.EntryPoints.some(({ Name, Port }) => Port === port && isBuiltInEntryPoint(Name))
 
   return {
-    hosts: verifySites((site) => isKept(site) && isShared(site)),
-    ports: verifySites((site) => isKept(site) && !isShared(site)),
+    hosts: verifySites((site) => isRetained(site) && isShared(site)),
+    ports: verifySites((site) => isRetained(site) && !isShared(site)),
   }
 }
 

@@ -95,8 +95,9 @@ function findReplacedTraefik(
   const traefik = all.find(hasEdgePort) ?? all[0]
 
   // Without `edge import`, the edge lacks the guards of Traefik's entry points.
-  const isKept = traefik && stacks.has(stackOf(unmarked(traefik).Spec)) && !hasImportedTraefik(edge)
-  return isKept ? undefined : traefik
+  const isRetained =
+    traefik && stacks.has(stackOf(unmarked(traefik).Spec)) && !hasImportedTraefik(edge)
+  return isRetained ? undefined : traefik
 }
 
 function roleOf(

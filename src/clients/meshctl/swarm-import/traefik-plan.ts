@@ -274,13 +274,13 @@ function specBehindEdge(
   }
 
   // This also drops UDP on the edge's ports, because HTTP/3 would lead past the edge.
-  const kept = (EndpointSpec?.Ports ?? []).filter(
+  const retained = (EndpointSpec?.Ports ?? []).filter(
     (it) => !ports.some(({ from }) => from === it.PublishedPort),
   )
   const changed = {
     ...spec,
     TaskTemplate: { ...task, ContainerSpec },
-    EndpointSpec: { ...EndpointSpec, Ports: [...kept, ...ports.map(({ to }) => to)] },
+    EndpointSpec: { ...EndpointSpec, Ports: [...retained, ...ports.map(({ to }) => to)] },
   }
   return { spec: withConstraints(changed, pinTo(hostsIn(places), spec, there.nodes)), added }
 }

@@ -80,7 +80,7 @@ const clone = (given: string, attributes: bigint) => {
  * @throws KernelError if the mounts have changed in part.
  */
 export function writeOnlyTo(folders: readonly string[], devices: readonly string[]): boolean {
-  const kept = unlessRefused(() => {
+  const retained = unlessRefused(() => {
     const clones = [
       ...folders.map((path) => clone(path, MOUNT_ATTR_NODEV)),
       ...devices.map((path) => clone(path, MOUNT_ATTR_RDONLY)),
@@ -88,10 +88,10 @@ export function writeOnlyTo(folders: readonly string[], devices: readonly string
     restrict(AT_FDCWD, '/', MOUNT_ATTR_RDONLY | MOUNT_ATTR_NODEV)
     return clones
   })
-  for (const { path, fd } of kept ?? []) {
+  for (const { path, fd } of retained ?? []) {
     rawSyscall('move_mount', fd, '', AT_FDCWD, path, MOVE_MOUNT_F_EMPTY_PATH)
   }
-  return kept !== null
+  return retained !== null
 }
 
 /** Returns the folder on the way to `path` that cannot be entered, if there is one. */

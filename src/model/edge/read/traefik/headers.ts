@@ -29,7 +29,7 @@ export function readHeaders(options: OptionReader): Middleware[] {
   const custom = readCustomFields(options, 'customresponseheaders')
   // As in Traefik, a custom field overrides a security option.
   const overridden = new Set(custom.map(([name]) => name.toLowerCase()))
-  const kept = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
+  const retained = (edits: readonly HeaderEdit[]): HeaderEdit[] =>
     nonEmpty(edits).filter(([name]) => !overridden.has(name.toLowerCase()))
 
   const headers: Middleware = {
@@ -37,11 +37,11 @@ export function readHeaders(options: OptionReader): Middleware[] {
     request: readCustomFields(options, 'customrequestheaders'),
     response: [
       ...custom,
-      ...kept([...readSecurityFields(options), ...(forcesSts && !isDevelopment ? sts : [])]),
+      ...retained([...readSecurityFields(options), ...(forcesSts && !isDevelopment ? sts : [])]),
     ],
     tlsResponse: isDevelopment
       ? []
-      : kept([...(forcesSts ? [] : sts), ['Public-Key-Pins', publicKey]]),
+      : retained([...(forcesSts ? [] : sts), ['Public-Key-Pins', publicKey]]),
     ...(tlsMarkers.length > 0 && { tlsMarkers }),
     ...(names.length > 0 && !isDevelopment && { allowedHosts }),
     ...(cors && { cors }),

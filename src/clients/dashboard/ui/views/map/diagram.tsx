@@ -14,7 +14,7 @@ const minScale = 0.75
 const scrollMargin = 8
 const maxNamedPorts = 2
 /** The characters at the end of a long name that stay visible, because many names begin alike. */
-const keptTailLength = 8
+const shownTailLength = 8
 
 const directions = new Map([
   ['ArrowLeft', { x: -1, y: 0 }],
@@ -113,7 +113,7 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
       >
         {kind === 'outside' && <MapIcon name="globe" />}
         <b>
-          <Elided text={title} tailLength={keptTailLength} />
+          <Elided text={title} tailLength={shownTailLength} />
         </b>{' '}
         <span class="note">
           {kind === 'entry' && vertex.isGuarded && <MapIcon name="lock" />}
