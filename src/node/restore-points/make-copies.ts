@@ -26,6 +26,9 @@ export type MakingContext = StepContext & CopyContext
 /** How long a copy is built on. After that all is copied afresh, so that a missed change cannot stay for ever. */
 const maxBaseAgeMs = 7 * 86_400_000
 
+/** The size up to which a changed volume is copied afresh. Links to its earlier copy would need a launcher. */
+const tiny = { bytes: 1024 ** 2, entries: 100 }
+
 /** Pause between two updates of copies that wait for the deploy, as during a long pull. */
 const refreshMs = 15_000
 
@@ -70,8 +73,12 @@ export async function copyWhileRunning(
     openingConcurrency,
   )
 
-  // The smallest come first, so that a lack of room leaves out few.
   const stale = await findStaleCopies([...ids.keys()], context, { maxBytes: maxCopiedBytes })
+  for (const { copy, scan } of stale) {
+    if (scan.bytes <= tiny.bytes && scan.entries <= tiny.entries) copy.baseline = null
+  }
+
+  // The smallest come first, so that a lack of room leaves out few.
   const withoutRoom: string[] = []
   let plannedBytes = 0
   for (const it of stale.toSorted((left, right) => neededBytesOf(left) - neededBytesOf(right))) {
