@@ -10,6 +10,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { addFastKey } from '#node/backup/fast-key.ts'
 import { removeRestoreScratch, saveImages } from '#node/backup/image-backups.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
@@ -80,7 +81,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   const scope = new AsyncDisposableStack()
   const locks = scope.use(new RepositoryLocks({ ...shared, streams, removeLocks }))
   const open = (repository: Repository, signal: AbortSignal): Restic =>
-    new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal, locks })
+    new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal, locks, addFastKey })
   const openFolder: RunningBackups['openFolder'] = (target, folder, signal) =>
     open(reachFolder(options, target, folder), signal)
 

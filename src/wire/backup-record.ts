@@ -3,13 +3,14 @@
 import * as z from 'zod'
 import type { Json } from '#mesh/base/json.ts'
 import { maxFoundBackups, maxRemovedBackups, maxRunErrorLength } from '#model/backup/run-record.ts'
-import { maxMissingBackups, type RunRecord } from '#model/backup/run-record.ts'
+import { maxMissingBackups, maxUnpausedWriters, type RunRecord } from '#model/backup/run-record.ts'
 import { remedySchema } from './remedy-schema.ts'
 
 const amount = z.number().nonnegative()
 
 const id = z.string().regex(/^[\da-f]{8}$/)
 const snapshot = { ID: id, AtMs: amount.max(8e15) }
+const containerNames = z.array(z.string().regex(/^[\w.-]{1,100}$/)).max(maxUnpausedWriters)
 const error = z.string().max(maxRunErrorLength).exactOptional()
 
 const found = z.object({
@@ -21,11 +22,13 @@ const found = z.object({
 /** Validates a `RunRecord`. */
 export const runRecordSchema: z.ZodType<RunRecord> = z.union([
   z.object({ Result: z.literal('needs-stop') }),
+  z.object({ Result: z.literal('copied') }),
   z.object({ Result: z.literal('uploading') }),
   z.object({
     Result: z.literal('stored'),
     ...snapshot,
     Bytes: amount.exactOptional(),
+    UnpausedWriters: containerNames.exactOptional(),
     Error: error,
   }),
   z.object({

@@ -13,6 +13,7 @@ import {
   type BackupAction,
   type BackupRepository,
 } from '#model/backup/repository.ts'
+import { hasDumpsBeside } from '#model/volumes/copies.ts'
 import { withAcceptedSize } from '#model/backup/size-check.ts'
 import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
@@ -69,9 +70,10 @@ export function selectReports(
   // A volume also remembers the services that were removed.
   const ids = volumesOf(catalog).flatMap(({ id, body }) => (body.Services.includes(name) ? id : []))
   const matching = onTarget.filter(
-    ({ Name, Volume, Mount, Services }) =>
-      [Name, Volume?.Name, Mount?.Source, ...Services].includes(name) ||
-      ids.includes(Volume?.ID ?? ''),
+    (it) =>
+      [it.Name, it.Volume?.Name, it.Mount?.Source, ...it.Services].includes(name) ||
+      ids.includes(it.Volume?.ID ?? '') ||
+      volumesNamed(catalog, name).some((volume) => hasDumpsBeside(it, volume)),
   )
   const exists = catalog.holder(nameClaim('service', name)) ?? volumesNamed(catalog, name)[0]
   if (matching.length > 0 || exists || name === stateRepositoryName) return matching

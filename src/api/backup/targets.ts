@@ -73,7 +73,7 @@ const updateSchema = z.strictObject({
 export const listTargets: ApiHandler<'GET /mesh/backup-targets'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const targets = backupTargetsOf(catalog).map(
-    ({ Password: _a, HostKeys: _b, StoreRemovedAtMs: _c, ...rest }) => rest,
+    ({ Password: _a, HostKeys: _b, StoreRemovedAtMs: _c, IsPasswordGiven: _d, ...rest }) => rest,
   )
   sendJson(request, 200, targets)
 }
@@ -110,6 +110,7 @@ async function checkAndStore(
     ...(await placeOf(catalog, wanted.Name, wanted.Address)),
     ...(secret && { Secret: secret.name }),
     Password: Password ?? newTargetPassword(),
+    ...(Password !== undefined && { IsPasswordGiven: true }),
   }
 
   const programWarnings = await checkPrograms(context, target)

@@ -28,7 +28,7 @@ export function withAwaitedMounts(snapshot: ClusterSnapshot): ClusterSnapshot {
       Run,
       Outcomes: { restore: _earlier, ...Outcomes },
     } = body
-    if (Mount === undefined || Backups.length === 0) return object
+    if (Mount === undefined || body.DumpOf || Backups.length === 0) return object
     // The node is missing if this is the state of a recovery that has not ended.
     const node = nodes.find(({ id }) => id === Mount.Node)
     if (node === undefined || (NextAtMs ?? Run) === undefined) return object

@@ -2,6 +2,7 @@
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
 import { isFault, quote } from '#mesh/base/mesh-error.ts'
+import { completenessOn } from '#model/backup/complete-runs.ts'
 import { accessTo } from '#model/backup/planning/grants.ts'
 import {
   epochFolder,
@@ -9,6 +10,8 @@ import {
   folderOf,
   foldersOf,
   isShrunken,
+  repositoriesOf,
+  sourceVolumeIdOf,
   unrestorableOf,
 } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
@@ -19,7 +22,7 @@ import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
-import { repositoriesFor } from '#model/volumes/copies.ts'
+import { hasDumpsBeside, repositoriesFor } from '#model/volumes/copies.ts'
 import { atFlag } from '#model/volumes/stack-backups.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import { dataRemedies, wordRemedy } from '#model/remedies.ts'
@@ -103,7 +106,7 @@ async function list(
   if (target === undefined) return { repository, backups: [], unlisted: [], errors, unreadable }
 
   const isDown = target.StoreNode && !isPresent(presenceOf(observed, target.StoreNode))
-  const epoch = volumeById(catalog, repository.Volume?.ID ?? '')?.epoch ?? 1
+  const epoch = volumeById(catalog, sourceVolumeIdOf(repository))?.epoch ?? 1
   const used = foldersOf(repository)
   const { RecoveredFolders: recovered = [] } = repository
   const snapshots: TargetSnapshot[] = []
@@ -159,6 +162,59 @@ function pick(
   const isUsable = (it: Backup): boolean => isById || isRecovered(repository, it)
   const backup = firstGood([...newer.filter(isUsable), ...(listed ? [listed] : [])])
   return { backup, passedOver: newer.find((it) => !isUsable(it)) }
+}
+
+/** Whether a query takes only a complete run. The time or the id of one volume's backup selects any. */
+const takesCompleteRun = ({ At, isDump, stack }: BackupQuery): boolean =>
+  !isDump && (At === undefined || (stack !== undefined && parseRfc3339(At) !== null))
+
+/** Lists the repositories with the dumps beside a volume's files, if a query is for a dump. */
+function dumpsBesideOf(
+  { catalog }: ClusterView,
+  { id }: BackupOwner,
+  { isDump }: BackupQuery,
+): BackupRepository[] {
+  const volume = isDump && volumeById(catalog, id ?? '')
+  return volume ? repositoriesOf(catalog).filter((it) => hasDumpsBeside(it, volume)) : []
+}
+
+/**
+ * Lists the matching backups that are newer than the newest complete run, and belong to none. After a recovery, those
+ * include the snapshots that the saved state does not name. Without any complete run, there are none.
+ */
+function backupsAfterCompleteRun(
+  { catalog }: ClusterView,
+  listings: readonly Listing[],
+  matches: (backup: Backup) => boolean,
+): Backup[] {
+  const judged = listings.flatMap(({ repository, backups, unlisted }) => {
+    const isComplete = completenessOn(catalog, repository.Target)
+    const recovered = unlisted.filter((it) => isRecovered(repository, it) && !it.IsDump)
+    // A volume that had runs of its own may have a newer backup than the state knows.
+    const hasOwnRuns = repository.Backups[0]?.Run === undefined
+    return [
+      ...backups.map((backup) => ({ backup, isComplete: isComplete(backup) })),
+      ...recovered.map((backup) => ({ backup, isComplete: hasOwnRuns })),
+    ].filter(({ backup }) => matches(backup))
+  })
+
+  const times = judged.flatMap(({ backup, isComplete }) => (isComplete ? backup.AtMs : []))
+  if (times.length === 0) return []
+  const newestMs = Math.max(...times)
+  return judged.flatMap(({ backup }) => (backup.AtMs > newestMs ? backup : []))
+}
+
+/** Returns a warning that names the newest backup of an incomplete run, if that has other data than the chosen one. */
+function explainIncompleteRun(
+  { name }: BackupOwner,
+  chosen: Backup,
+  later: ReadonlySet<Backup>,
+): string[] {
+  const [newest] = [...later].toSorted((left, right) => right.AtMs - left.AtMs)
+  if (newest === undefined || newest.ID === chosen.ID) return []
+  return [
+    `${name} has a newer backup of ${formatRfc3339(newest.AtMs)}, but that run is not complete; \`meshctl volume restore ${name} --at ${newest.ID}\` takes it`,
+  ]
 }
 
 const firstGood = (backups: readonly Backup[]): Backup | undefined =>
@@ -291,21 +347,26 @@ export async function chooseBackup(
     throw notFound('backup target', Target)
   }
 
-  const repositories = repositoriesFor(view, owner).filter(
+  const beside = dumpsBesideOf(view, owner, query)
+  const repositories = [...repositoriesFor(view, owner), ...beside].filter(
     (it) => (Target ?? it.Target) === it.Target,
   )
   const listings: Listing[] = []
   for (const repository of repositories) listings.push(await list(context, view, repository))
   const matches = (it: Backup): boolean => matchesAt(it, At) && (!isDump || it.IsDump === true)
   const isById = At !== undefined && parseRfc3339(At) === null
-  const picks = listings.map((listing) => ({ ...listing, ...pick(listing, matches, isById) }))
+  const judged = takesCompleteRun(query) ? listings : []
+  const byVolume = [...Map.groupBy(judged, ({ repository }) => repository.Volume?.ID).values()]
+  const later = new Set(byVolume.flatMap((it) => backupsAfterCompleteRun(view, it, matches)))
+  const isChoosable = (it: Backup): boolean => matches(it) && !later.has(it)
+  const picks = listings.map((listing) => ({ ...listing, ...pick(listing, isChoosable, isById) }))
 
   const [best] = picks
     .flatMap(({ backup, ...listing }) => {
       if (backup === undefined) return []
       const { repository, errors } = listing
       const doubt = doubtAbout(backup, listing)
-      const isOwn = repository.Volume?.ID === owner.id
+      const isOwn = repository.Volume?.ID === owner.id || beside.includes(repository)
       const rank =
         (isOwn ? 0 : 8) +
         (isShrunken(backup) ? 4 : 0) +
@@ -379,7 +440,8 @@ export async function chooseBackup(
     )
   }
 
-  if (!isById) warnings.push(...compareWithEarlierVolume(best, picks, query))
+  if (!isById && beside.length === 0) warnings.push(...compareWithEarlierVolume(best, picks, query))
+  warnings.push(...explainIncompleteRun(owner, backup, later))
   if (doubt !== undefined) warnings.push(doubt)
   if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
   warnings.push(...explainNewer(backup, listings, { At, isDump: isDump === true }))
@@ -388,7 +450,11 @@ export async function chooseBackup(
       `no manager has a record of backup ${backup.ID}, so its time and content are as its node stated them`,
     )
   }
-  if (owner.id !== null && !repository.Mount && repository.Volume?.ID !== owner.id) {
+  if (
+    owner.id !== null &&
+    !(repository.Mount ?? repository.DumpOf) &&
+    repository.Volume?.ID !== owner.id
+  ) {
     warnings.push(`the backup is that of an earlier volume ${owner.name}, which was removed`)
   }
 

@@ -25,8 +25,10 @@ const maxWarnings = 10
 const maxWarningLength = 500
 
 function ownerOf(view: ClusterView, name: string): BackupOwner {
-  const isMount = repositoriesOf(view.catalog).some((it) => it.Mount && it.Volume?.Name === name)
-  if (isMount) return { id: null, name }
+  const isNoVolume = repositoriesOf(view.catalog).some(
+    (it) => (it.Mount ?? it.DumpOf) && it.Volume?.Name === name,
+  )
+  if (isNoVolume) return { id: null, name }
   if (stackNamedBy(view.catalog, name) !== undefined) {
     const hint = `name a volume for which \`meshctl backup ls ${name}\` lists a dump`
     throw badRequest(`a dump belongs to one volume, and ${name} is a stack`, undefined, hint)

@@ -276,10 +276,11 @@ function imagesOfSource(catalog: ClusterView['catalog'], source: RestoreSource):
     return SetAside?.Folder === source.copy.Folder ? SetAside.Images : {}
   }
 
-  const { Target, Repository, Snapshot } = source.backup
+  const { Target, Repository, Snapshot, TakenAt } = source.backup
   const repository = repositoriesOf(catalog).find(
     (it) => it.Target === Target && hasFolder(it, Repository),
   )
-  const backup = repository?.Backups.find(({ ID }) => Snapshot.startsWith(ID))
+  const sharing = repository?.Backups.filter(({ ID }) => Snapshot.startsWith(ID)) ?? []
+  const backup = sharing.find(({ AtMs }) => AtMs <= Date.parse(TakenAt)) ?? sharing[0]
   return repository && backup ? imagesOfBackup(repository, backup) : {}
 }

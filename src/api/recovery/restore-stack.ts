@@ -160,7 +160,7 @@ async function preparePart(
     throw conflict(`the plan for stack ${stack} has changed`, undefined, 'repeat the command')
   }
 
-  const request = { At: At ?? earlierChoice(owners, Target), Target, Confirmed, Node }
+  const request = { At: At ?? earlierChoice(view, owners, Target), Target, Confirmed, Node }
   const chosen = await chooseSources(context, view, { ...scope, stack }, request, false)
   for (const source of chosen.sources) requireFiles(stack, source)
 
@@ -176,12 +176,19 @@ async function preparePart(
 
 /**
  * Returns the `At` that selects the backups which an unfinished restore has chosen for one task. On
- * another target, the same backup has another id, so its time selects it.
+ * another target, the same backup has another id, and several runs may share one. Its time then selects it.
  */
-function earlierChoice(owners: readonly VolumeView[], target?: string): string | undefined {
+function earlierChoice(
+  view: ClusterView,
+  owners: RestoreScope['owners'],
+  target?: string,
+): string | undefined {
   const sources = owners.map(({ body }) => body.StackRestore?.Source)
   const backup = sources.find((source) => source?.Kind === 'backup')
-  return backup === sources[0] && target === undefined ? backup?.Snapshot : backup?.TakenAt
+  const listed = repositoriesFor(view, owners[0]).flatMap(({ Backups }) => Backups)
+  const isShared = listed.filter(({ ID }) => ID === backup?.Snapshot).length > 1
+  const isById = backup === sources[0] && target === undefined && !isShared
+  return isById ? backup?.Snapshot : backup?.TakenAt
 }
 
 /** Returns the changes that start the transfer of one part, and hold its volumes beyond that transfer. */

@@ -1,6 +1,5 @@
 // Warnings for a spec whose tasks would not all run alone on the data that the operator expects.
 import { withRemedy } from '#mesh/base/mesh-error.ts'
-import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { listOf } from '#model/formats/words.ts'
 import { nodesOf, nodeById, type NodeView } from '#model/node.ts'
@@ -53,16 +52,6 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
     )
   }
 
-  // The volumes of different replicas at one path each get the dump of their own task.
-  const dumped = mounts.filter(
-    (it) => it.isWritable && it.class === 'kept' && isDumped({ service, mount: it }),
-  )
-  const names = new Set(dumped.map(({ source }) => source))
-  if (names.size > 1 && new Set(dumped.map(({ target }) => target)).size > 1) {
-    warnings.push(
-      `backups store the output of mesh.backup.dump in place of the files of ${listOf([...names])}. If it does not contain them all, list the others in mesh.backup.include, so that their files are copied`,
-    )
-  }
   return [...new Set([...warnings, ...writerWarnings(view, service, known)])]
 }
 

@@ -1,11 +1,11 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { readBackupProblem } from '#model/backup/backup-problem.ts'
+import { explainUnpaused, readBackupProblem } from '#model/backup/backup-problem.ts'
 import { backupSubjectsOf, volumesToBackUp } from '#model/backup/planning/coverage.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { relevantProblems } from '../backup/planning/program-problems.ts'
-import { cleanupErrorOf } from '#model/backup/repository.ts'
+import { cleanupErrorOf, wasBackedUp } from '#model/backup/repository.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
@@ -65,6 +65,7 @@ function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOvervi
     ...reports.flatMap(checkBackup),
     ...reports.flatMap(checkMissing),
     ...reports.flatMap(checkUnfinished),
+    ...checkUnpaused(reports),
 
     // Without a target, the summary names them.
     ...(reports.length === 0 ? [] : skipped).flatMap(({ Service, Mount, Reason, Remedy }) =>
@@ -104,6 +105,7 @@ function checkLargeFolders({ view: { catalog, observed } }: Examination): Findin
     if (!volume?.home || !isKeptFolder(volume.name) || !isCovered) return []
     // The size includes the excluded parts, so only a backup tells whether the rest is too large.
     if (volume.body.ExcludedParts !== undefined) return []
+    if (wasBackedUp(catalog, volume.id)) return []
     const isAsked = settings.include === 'all' || settings.dump !== null
     const bytes = observed.volumes.get(volume.home)?.get(volume.name)?.sizeBytes ?? 0
     const hasFailed = body.Outcomes.backup?.Result === 'failed'
@@ -114,6 +116,15 @@ function checkLargeFolders({ view: { catalog, observed } }: Examination): Findin
     what: `${name} is not backed up, because it holds more than ${humanBytes(maxUnaskedBytes)}`,
     hint: wordRemedy(dataRemedies.decideOnSize),
   }))
+}
+
+/** Reports the data whose last backup may not be of one instant. */
+function checkUnpaused(reports: readonly BackupReport[]): Finding[] {
+  const current = reports.filter(({ Status }) => Status !== 'off' && Status !== 'removed')
+  const problems = new Map(
+    current.flatMap((it) => explainUnpaused(it) ?? []).map((it) => [it.what, it]),
+  )
+  return [...problems.values()].map((problem) => ({ severity: 'warning', ...problem }))
 }
 
 /** Reports a pruning or a trial restore that could not end. Neither says that a backup is bad. */
@@ -227,7 +238,7 @@ export function backupConditions(report: BackupReport): Verdict[] {
 }
 
 const countVolumes = (some: BackupReport[]): number =>
-  new Set(some.flatMap(({ Volume }) => Volume?.ID ?? [])).size
+  new Set(some.flatMap(({ Volume, DumpOf }) => (Volume && !DumpOf ? Volume.ID : []))).size
 
 /** Counts what is backed up. */
 function summarize({ reports, keptVolumes, skipped }: BackupOverview): CheckSummary {

@@ -39,6 +39,8 @@ export interface RepositoryAccess {
   readonly Repository: string
   /** The folder's own password. */
   readonly Password: string
+  /** The password comes from one that meshd has generated, so it needs no slow key. */
+  readonly IsPasswordRandom?: true
   /** The data of the target's secret, in Base64. */
   readonly Credentials?: string
 }

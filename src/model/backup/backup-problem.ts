@@ -1,5 +1,6 @@
 // Reads why a backup has failed, for the doctor, the alerts and the clients.
 import type { Cause } from '#mesh/base/mesh-error.ts'
+import { listOf } from '../formats/words.ts'
 import { readNodeError } from '../node-errors.ts'
 import { dataRemedies } from '../remedies.ts'
 import { folderOf, runErrorOf, type BackupRepository, type RunError } from './repository.ts'
@@ -32,4 +33,18 @@ export function readBackupProblem(
   const { Problem = '', Hint = fallback, Outcomes } = report
   const error = runErrorOf(Object.values(Outcomes).find(({ Error }) => Error === Problem))
   return error ? readRunError(error, report, fallback) : { why: Problem, hint: Hint }
+}
+
+/** Returns a warning if a container that meshd does not pause could write during the last backup. */
+export function explainUnpaused({
+  UnpausedWriters,
+  Volume,
+}: Pick<BackupRepository, 'UnpausedWriters' | 'Volume'>):
+  | { what: string; hint: string }
+  | undefined {
+  if (UnpausedWriters === undefined) return undefined
+  return {
+    what: `the backup of ${Volume?.Name} may not be of one instant, because meshd pauses only its own tasks, and not ${listOf(UnpausedWriters)}`,
+    hint: 'deploy that container as a service, mount the data read-only in it, or list its folder in mesh.backup.exclude',
+  }
 }

@@ -1,6 +1,8 @@
 // Finds the runs that have a backup of each of their volumes. A restore takes only those, because the
 // backups of two runs may have rows without their files.
-import type { Backup, BackupRepository } from './repository.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { memoize } from '../catalog-object.ts'
+import { repositoriesOf, type Backup, type BackupRepository } from './repository.ts'
 
 type ListedBackups = Pick<BackupRepository, 'Target' | 'Backups'>
 
@@ -28,3 +30,18 @@ export function backupsOfCompleteRuns(
   })
   return new Set(complete.flat().map(({ backup }) => backup))
 }
+
+const completeRunsIn = memoize((repositories: readonly BackupRepository[]): Set<string> => {
+  const complete = backupsOfCompleteRuns(repositories)
+  return new Set(
+    repositories.flatMap(({ Target, Backups }) =>
+      Backups.flatMap((it) => (it.Run && complete.has(it) ? `${Target} ${it.Run.ID}` : [])),
+    ),
+  )
+})
+
+/** Returns a test of whether a backup on a target stands alone, or belongs to a run that the catalog has in full. */
+export const completenessOn =
+  (catalog: CatalogReader, target: string): ((backup: Backup) => boolean) =>
+  ({ Run }) =>
+    Run === undefined || completeRunsIn(repositoriesOf(catalog)).has(`${target} ${Run.ID}`)

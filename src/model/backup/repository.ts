@@ -84,6 +84,8 @@ export interface Backup {
   readonly Bytes?: number
   /** The snapshot holds the file `dump`, the output of `mesh.backup.dump`, and not `_data`. */
   readonly IsDump?: boolean
+  /** When a manager found its snapshot on the target. */
+  readonly ConfirmedAtMs?: number
   /** When a trial restore of it last succeeded. */
   readonly VerifiedAtMs?: number
   /**
@@ -135,7 +137,7 @@ export interface MountRestore extends BackupRun {
 }
 
 /**
- * A backup, trial restore or restore that one node is to perform. Volumes that share a task have
+ * A backup, trial restore or restore that one node is to perform. Volumes that are taken together have
  * runs with the same id on all targets, and are copied once.
  */
 export interface BackupRun {
@@ -154,8 +156,8 @@ export interface BackupRun {
     /** Why no snapshot was stored. The step removes what has expired all the same, to make room. */
     readonly Upload?: UploadFailure
     /**
-     * The step only confirms the backup and removes nothing, because a restore is reading the
-     * repository.
+     * The step only confirms the backup and removes nothing, because the repository has been pruned today,
+     * or a restore is reading it.
      */
     readonly IsReadOnly?: true
     /**
@@ -163,6 +165,16 @@ export interface BackupRun {
      */
     readonly IsRepeated?: boolean
   }
+  /** The `Backup.Run` of its backup. */
+  readonly Shared?: SharedRun
+  /** The newest snapshot, if the target has confirmed it within a day. A node reports it again for unchanged data. */
+  readonly Base?: string
+  /** Present if the run has several nodes. They finish their copies once it has a time, so that their pauses overlap. */
+  readonly Instant?: { readonly AtMs?: number }
+  /** The next run is due soon, so the node keeps its copy to build on. */
+  readonly KeepsCopy?: true
+  /** The volume has had a backup, so no limit of size applies to it. */
+  readonly WasBackedUp?: true
   /** The dump command whose output the backup stores, and the service in whose task it runs. */
   readonly Dump?: {
     readonly ServiceID: string
@@ -269,10 +281,23 @@ export interface BackupRepository {
    */
   readonly Volume?: { readonly ID: string; readonly Name: string }
   readonly Mount?: NodeMount
+  /**
+   * Present if the repository has the dumps of a service beside its files. They are taken on the home of the
+   * volume with this id. `Volume` then only names them, and no volume has its id.
+   */
+  readonly DumpOf?: { readonly Service: string; readonly VolumeID: string }
   /** The `mesh.backup` labels of the volume's services. They stay in force when those are removed. */
   readonly Labels?: Readonly<Record<string, string>>
   /** The backups, the last one taken first. Only the leader adds one, and at most one for each run. */
   readonly Backups: readonly Backup[]
+  /** The ids of the snapshots that have left `Backups`, and that the next pruning removes. */
+  readonly Expired?: readonly string[]
+  /** When a pruning last succeeded. */
+  readonly PrunedAtMs?: number
+  /** Of the cluster's state: a digest of the specs and homes that its last run has taken. */
+  readonly StateDigest?: number
+  /** The containers that could write to the data during the last backup, because they are no tasks. */
+  readonly UnpausedWriters?: readonly string[]
   /** The images of the backups. Many backups have the same; see `image-sets.ts`. */
   readonly ImageSets?: Readonly<Record<string, ImageSet>>
   /** The next backup is one that a person or a deploy has asked for. */
@@ -317,6 +342,14 @@ export const repositoriesOfVolume = (
   catalog: CatalogReader,
   volumeId: string,
 ): BackupRepository[] => repositoriesOf(catalog).filter(({ Volume }) => Volume?.ID === volumeId)
+
+/** The id of the volume on whose home a repository's runs take place. */
+export const sourceVolumeIdOf = ({ DumpOf, Volume }: BackupRepository): string =>
+  DumpOf?.VolumeID ?? Volume?.ID ?? ''
+
+/** Whether a target has a backup of a volume's files. */
+export const wasBackedUp = (catalog: CatalogReader, volumeId: string): boolean =>
+  repositoriesOfVolume(catalog, volumeId).some(({ Backups }) => Backups.some((it) => !it.IsDump))
 
 /** The newest good backup in any of these repositories. */
 export const lastBackupOf = (repositories: readonly BackupRepository[]): Backup | undefined =>

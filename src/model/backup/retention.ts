@@ -33,14 +33,14 @@ export const snapshotOf = (
 
 /**
  * Describes the snapshots that the catalog does not list, the newest first. It leaves out those of the
- * current run and of one that has just failed, which may be incomplete.
+ * current run and of one that has just failed, which may be incomplete, and those that have expired.
  */
 export function unlistedBackups(
-  repository: ListedBackups & Pick<BackupRepository, 'Run' | 'Outcomes'>,
+  repository: ListedBackups & Pick<BackupRepository, 'Run' | 'Outcomes' | 'Expired'>,
   snapshots: readonly TargetSnapshot[],
 ): Backup[] {
   return unlistedOf(repository, snapshots)
-    .filter((it) => !isLeftover(repository, it))
+    .filter((it) => !isLeftover(repository, it) && !hasExpired(repository, it))
     .map(({ id, folder, timeMs, tags }) => ({
       ID: id.slice(0, 8),
       AtMs: Math.max(0, timeMs || 0),
@@ -62,6 +62,19 @@ function isLeftover(
 ): boolean {
   const runs = [Run?.ID, last?.Result === 'failed' ? last.RunID : undefined]
   return runs.some((run) => run !== undefined && tags.includes(runTag(run)))
+}
+
+const hasExpired = ({ Expired }: Pick<BackupRepository, 'Expired'>, { id }: TargetSnapshot) =>
+  Expired?.includes(id.slice(0, 8)) === true
+
+/** Tells whether a backup belongs to a complete run; see `completenessOn`. */
+type Completeness = (backup: Backup) => boolean
+
+/** Returns the expired backups whose snapshot no other backup of `listed` has, one for each snapshot. */
+function withOwnSnapshot(expired: readonly Backup[], listed: readonly Backup[]): Backup[] {
+  const keptIds = new Set(listed.flatMap((it) => (expired.includes(it) ? [] : it.ID)))
+  const byId = new Map(expired.map((it) => [it.ID, it]))
+  return [...byId.values()].filter(({ ID }) => !keptIds.has(ID))
 }
 
 /** What the manager does in the second step of a backup. */
@@ -89,28 +102,32 @@ export function planPruning(
   repository: BackupRepository & { readonly Run: BackupRun },
   snapshots: readonly TargetSnapshot[],
   clusterId: string,
+  isComplete?: Completeness,
 ): PruningPlan {
   const { Run, Backups, Labels = {}, RecoveredFolders } = repository
-  const leftovers = unlistedOf(repository, snapshots).filter((it) => isLeftover(repository, it))
+  const isOurs = ({ tags }: TargetSnapshot): boolean => tags.includes(clusterTag(clusterId))
+  const leftovers = unlistedOf(repository, snapshots).filter(
+    (it) => isLeftover(repository, it) || (hasExpired(repository, it) && isOurs(it)),
+  )
   const withLeftovers = (expired: readonly TargetSnapshot[]): TargetSnapshot[] =>
     [...expired, ...leftovers].slice(0, maxRemovedBackups)
 
   const [added, ...listed] = Backups
   if (added === undefined || Run.Pruning?.Error !== undefined) {
-    const forget = withLeftovers(removableWithoutBackup(repository, snapshots, clusterId))
+    const removable = removableWithoutBackup(repository, snapshots, isComplete)
+    const forget = withLeftovers(removable.filter(isOurs))
     return { isConfirmed: false, forget, missing: [], dropped: [] }
   }
 
   // Nothing expires unless the target has the new backup.
   const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
-  if (find(added)?.tags.includes(runTag(Run.ID)) !== true) {
+  if (!isSnapshotOfRun(find(added), Run)) {
     return { isConfirmed: false, forget: [], missing: [], dropped: [added.ID] }
   }
 
-  const isOurs = ({ tags }: TargetSnapshot): boolean => tags.includes(clusterTag(clusterId))
   const present = listed.filter((it) => find(it) !== undefined)
   const { keep } = backupSettingsOf(Labels)
-  const expired = expiredBackups(added, present, keep)
+  const expired = withOwnSnapshot(expiredBackups(added, present, keep, isComplete), Backups)
   const others = snapshots.filter(
     (it) => RecoveredFolders?.includes(it.folder) && !isOurs(it) && it.timeMs < Run.StartedAtMs,
   )
@@ -122,7 +139,7 @@ export function planPruning(
   ])
   const absent = listed.filter((it) => !present.includes(it))
   // A lost cluster has gone on pruning after it saved its list.
-  const due = RecoveredFolders ? listed : expiredBackups(added, listed, keep)
+  const due = RecoveredFolders ? listed : expiredBackups(added, listed, keep, isComplete)
   // It may have emptied an earlier folder. A later backup shows that the target itself is not empty.
   const isOutlived = ({ AtMs }: Backup): boolean =>
     RecoveredFolders !== undefined &&
@@ -134,16 +151,49 @@ export function planPruning(
     it.MissingSinceMs === undefined
       ? due.includes(it) && mayBePruned(it)
       : Run.StartedAtMs - it.MissingSinceMs > maxMissingDays * dayMs
+  const dropped = withOwnSnapshot(absent.filter(isDropped), Backups).map(({ ID }) => ID)
 
   return {
     isConfirmed: true,
     forget: withLeftovers(expired.flatMap((it) => find(it) ?? []).filter(isOurs)),
-    missing: absent.flatMap((it) => (isDropped(it) ? [] : it.ID)),
-    dropped: absent.filter(isDropped).map(({ ID }) => ID),
+    missing: [...new Set(absent.map(({ ID }) => ID))].filter((id) => !dropped.includes(id)),
+    dropped,
     ...(RecoveredFolders && {
       found: unlistedBackups(repository, others).slice(0, maxFoundBackups),
     }),
   }
+}
+
+/** Whether a snapshot is the one that a run has stored, or has found to be current. */
+export const isSnapshotOfRun = (
+  snapshot: Omit<TargetSnapshot, 'folder'> | undefined,
+  run: BackupRun,
+): boolean =>
+  snapshot !== undefined &&
+  (snapshot.tags.includes(runTag(run.ID)) || snapshot.id.slice(0, 8) === run.Base)
+
+/**
+ * Takes the expired backups off the list without a program, and notes their snapshots for the next pruning.
+ *
+ * @param mayRemove - Whether a backup's snapshot may go. One that a kept backup shares stays in any case.
+ */
+export function withoutExpiredBackups(
+  repository: BackupRepository,
+  isComplete: Completeness,
+  mayRemove: (backup: Backup) => boolean,
+): BackupRepository {
+  const { Backups: listed, Labels = {}, Expired: earlier = [] } = repository
+  const [newest, ...others] = listed
+  if (newest === undefined) return repository
+
+  const present = others.filter(({ MissingSinceMs }) => MissingSinceMs === undefined)
+  const expired = expiredBackups(newest, present, backupSettingsOf(Labels).keep, isComplete)
+  const unneeded = withOwnSnapshot(expired, listed)
+  const spared = new Set(unneeded.flatMap((it) => (mayRemove(it) ? [] : it.ID)))
+
+  const Backups = listed.filter((it) => !expired.includes(it) || spared.has(it.ID))
+  const Expired = [...earlier, ...unneeded.flatMap(({ ID }) => (spared.has(ID) ? [] : ID))]
+  return { ...repository, Backups, ...(Expired.length > 0 && { Expired }) }
 }
 
 /** Whether the list has backups that no rule keeps, as after `mesh.backup.keep` was lowered. */
@@ -164,7 +214,7 @@ export function hasExpiredBackups({
 function removableWithoutBackup(
   repository: BackupRepository & { readonly Run: BackupRun },
   snapshots: readonly TargetSnapshot[],
-  clusterId: string,
+  isComplete?: Completeness,
 ): TargetSnapshot[] {
   const { Run, Backups, Labels = {} } = repository
   const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
@@ -174,15 +224,18 @@ function removableWithoutBackup(
   const { keep } = backupSettingsOf(Labels)
   const expired =
     Run.Pruning.Upload === 'full'
-      ? expiredBackups({ ...newest, AtMs: Run.StartedAtMs }, present, keep)
-      : expiredBackups(newest, earlier, keep)
-  return expired
-    .flatMap((it) => (it === newest ? [] : (find(it) ?? [])))
-    .filter(({ tags }) => tags.includes(clusterTag(clusterId)))
+      ? expiredBackups({ ...newest, AtMs: Run.StartedAtMs }, present, keep, isComplete)
+      : expiredBackups(newest, earlier, keep, isComplete)
+  const removable = expired.filter((it) => it !== newest)
+  return withOwnSnapshot(removable, Backups).flatMap((it) => find(it) ?? [])
 }
 
 const hourMs = 3_600_000
 const dayMs = 24 * hourMs
+
+/** Whether a repository's last pruning was on the day of `nowMs`, in UTC. */
+export const wasPrunedToday = (prunedAtMs: number | undefined, nowMs: number): boolean =>
+  prunedAtMs !== undefined && periodOf.daily(prunedAtMs, 0) === periodOf.daily(nowMs, 0)
 
 /** For each rule, the number of the period in UTC that a time lies in. Weeks begin on Monday. */
 const periodOf: Readonly<Record<keyof KeepPolicy, (atMs: number, index: number) => number>> = {
@@ -200,7 +253,7 @@ const periodOf: Readonly<Record<keyof KeepPolicy, (atMs: number, index: number) 
  *
  * Dumps and files are counted apart, and the newest verified backup of each stays. So does one that
  * is dated after `added`, because either clock may be the wrong one. The good backups are also
- * counted without the shrunken ones, which therefore displace none of them.
+ * counted without the shrunken ones, and those of complete runs without the others, which therefore displace none of them.
  *
  * @param earlier - The repository's other backups, in any order.
  */
@@ -208,13 +261,14 @@ export function expiredBackups(
   added: Backup,
   earlier: readonly Backup[],
   policy: KeepPolicy,
+  isComplete: Completeness = () => true,
 ): Backup[] {
   const counted = earlier
     .filter(({ AtMs, IsDump }) => AtMs <= added.AtMs && IsDump === added.IsDump)
     .toSorted((left, right) => right.AtMs - left.AtMs)
   const kept = new Set([counted.find(({ VerifiedAtMs }) => VerifiedAtMs !== undefined)])
   const all = [added, ...counted]
-  for (const backups of [all, all.filter((it) => !isShrunken(it))]) {
+  for (const backups of [all, all.filter((it) => !isShrunken(it)), all.filter(isComplete)]) {
     for (const [rule, count] of Object.entries(policy) as [keyof KeepPolicy, number][]) {
       const periods = Map.groupBy(backups, ({ AtMs }, at) => periodOf[rule](AtMs, at))
       for (const [newest] of [...periods.values()].slice(0, count)) kept.add(newest)

@@ -62,20 +62,28 @@ export interface RunResult extends Pick<BackupOutcome, 'Result' | 'Error' | 'Rem
   readonly Found?: readonly Backup[]
 }
 
-/** The first step of a backup has stored a snapshot. With `Error`, that is incomplete. */
-export interface StoredSnapshot extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'> {
+/** The most names in a record's `UnpausedWriters`. */
+export const maxUnpausedWriters = 3
+
+/**
+ * The first step of a backup has stored a snapshot, or has found the data as it is in the run's `Base`. With
+ * `Error`, the snapshot is incomplete.
+ */
+export interface StoredSnapshot
+  extends Pick<Backup, 'ID' | 'AtMs' | 'Bytes'>, Pick<BackupRepository, 'UnpausedWriters'> {
   readonly Result: 'stored'
   readonly Error?: string
 }
 
 /**
  * What a node gossips about a run: the end of a step, the request of the backup method `stop` that
- * the volume's tasks be stopped, or that only the upload is left, which disturbs no task.
+ * the volume's tasks be stopped, that it waits for the run's `Instant`, or that only the upload is left, which disturbs no task.
  */
 export type RunRecord =
   | RunResult
   | StoredSnapshot
   | { readonly Result: 'needs-stop' }
+  | { readonly Result: 'copied' }
   | { readonly Result: 'uploading' }
 
 /**

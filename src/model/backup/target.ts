@@ -32,6 +32,8 @@ export interface BackupTarget {
   readonly HostKeys?: string
   /** The password from which that of each repository is derived. It never leaves the managers. */
   readonly Password: string
+  /** An operator has given the password. */
+  readonly IsPasswordGiven?: true
   /**
    * The target serves only restores. No run starts, because the cluster that this cluster is a copy
    * of may still use the target.
@@ -42,6 +44,10 @@ export interface BackupTarget {
   /** The time zone of `Schedule`: an IANA name such as `Europe/Berlin`. */
   readonly TimeZone: string
 }
+
+/** Whether meshd has generated a target's password. Before 1.4 that was not noted, so its form counts too. */
+export const hasGeneratedPassword = ({ Password, IsPasswordGiven }: BackupTarget): boolean =>
+  !IsPasswordGiven && /^[\da-f]{8}(?:-[\da-f]{8}){4}$/.test(Password)
 
 /** Lists the targets in the order in which they were added. */
 export const backupTargetsOf = (catalog: CatalogReader): BackupTarget[] =>

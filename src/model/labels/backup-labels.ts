@@ -84,7 +84,7 @@ const rows = {
   'mesh.backup.include': {
     section,
     description:
-      'Also backs up these mounts: a folder above 10 GiB, or data without a home, as that of a global service or of several replicas. Each node with a task backs up its own.',
+      'Also backs up these mounts: a folder that is above 10 GiB at its first backup, or data without a home, as that of a global service or of several replicas. Each node with a task backs up its own.',
     ...mountTargets('/data,/uploads'),
   },
   'mesh.backup.exclude': {
@@ -108,7 +108,7 @@ const rows = {
   'mesh.backup.dump': {
     section,
     description:
-      "A command such as pg_dumpall that runs in the task. meshd backs up its output instead of the files of the service's volumes.",
+      'A command such as pg_dumpall that runs in the task. meshd backs up its output: instead of the files if the service has one mount with data, and otherwise beside them.',
     ...shellCommand,
   },
   'mesh.backup.verify': {

@@ -5,7 +5,10 @@ import type { BackupTarget } from '../backup/target.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
 
 /** A backup target as the API returns it, without its password. */
-export type ApiBackupTarget = Omit<BackupTarget, 'Password' | 'HostKeys' | 'StoreRemovedAtMs'>
+export type ApiBackupTarget = Omit<
+  BackupTarget,
+  'Password' | 'HostKeys' | 'StoreRemovedAtMs' | 'IsPasswordGiven'
+>
 
 /** The body of `POST /mesh/backup-targets`. */
 export interface NewBackupTarget {
@@ -68,7 +71,10 @@ export type BackupStatus =
   | 'unrestorable'
 
 /** One entry of `GET /mesh/backups`: a repository. */
-export interface BackupReport extends Omit<BackupRepository, 'Run' | 'Restore' | 'Labels'> {
+export interface BackupReport extends Omit<
+  BackupRepository,
+  'Run' | 'Restore' | 'Labels' | 'Expired'
+> {
   /** The name of the volume's home. */
   readonly Node?: string
   readonly Services: readonly string[]

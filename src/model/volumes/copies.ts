@@ -107,6 +107,15 @@ export const repositoriesFor = (
     return hasEnded && isKeptFolder(owner.name) && volumeById(catalog, owner.id ?? '') !== undefined
   })
 
+/** Whether a repository has the dumps that are stored beside a volume's files. That of a replica belongs to one volume. */
+export const hasDumpsBeside = (
+  { DumpOf, Volume }: Pick<BackupRepository, 'DumpOf' | 'Volume'>,
+  { id, body }: VolumeView,
+): boolean =>
+  DumpOf !== undefined &&
+  (DumpOf.VolumeID === id ||
+    (Volume?.Name === `${DumpOf.Service}.dump` && body.Services.includes(DumpOf.Service)))
+
 /**
  * Lists the copies of a volume, the newest first. It reads only the catalog and the nodes' records.
  *

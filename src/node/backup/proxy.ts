@@ -22,6 +22,7 @@ import { Restic } from './restic.ts'
 import type { BackupStore } from './store.ts'
 import { checkTarget, openTargetSession } from './target-session.ts'
 import type { FileNames, TargetSession } from './target-session.ts'
+import { addFastKey } from './fast-key.ts'
 import { noRoomFault } from './full-target.ts'
 
 /** What the proxy needs of the daemon. */
@@ -112,7 +113,7 @@ async function admit(
       throw interruption('the repository is being prepared already')
     }
     preparing.add(key)
-    const restic = new Restic(repository, { signal: limit.signal, locks: deps.locks })
+    const restic = new Restic(repository, { signal: limit.signal, locks: deps.locks, addFastKey })
     await restic[action]().finally(() => preparing.delete(key))
   }
   if (use === 'repair') await runRestic('repairIndex')

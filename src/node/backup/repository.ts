@@ -45,6 +45,8 @@ export interface Repository {
   /** For SFTP: the server's pinned public keys, from `scanHostKeys`. */
   readonly hostKeys?: readonly string[] | undefined
   readonly isReadOnly?: boolean | undefined
+  /** The password cannot be guessed, so the repository may get a fast key. */
+  readonly isPasswordRandom?: boolean | undefined
   /**
    * Opens a stream to the store of a `node:` target, or to a manager's proxy. `signal` also ends it.
    *
@@ -61,6 +63,12 @@ export const proxyService = 'backup-proxy'
  * backup, which can delete nothing. Without a repository, it lists the folders.
  */
 export const storeService = 'backup-store'
+
+/**
+ * The first digits of the id of every fast key; see `fast-key.ts`. So restic finds that key also in a recovery,
+ * which has no catalog. Without such a key, restic tries all keys.
+ */
+export const fastKeyPrefix = '000'
 
 const storeTimeoutMs = 20_000
 /**
@@ -91,9 +99,9 @@ export function storeFault(address: string, error: unknown): MeshError {
 export function toRepository(access: RepositoryAccess, streams: StreamOpener): Repository {
   const { Address: address, Repository: name, Password: password, Credentials, HostKeys } = access
   const secret = Credentials === undefined ? null : Buffer.from(Credentials, 'base64').toString()
-  const { StoreNode, IsReadOnly: isReadOnly } = access
+  const { StoreNode, IsReadOnly: isReadOnly, IsPasswordRandom: isPasswordRandom } = access
   const hostKeys = HostKeys?.split('\n')
-  const repository = { address, name, password, secret, hostKeys, isReadOnly }
+  const repository = { address, name, password, secret, hostKeys, isReadOnly, isPasswordRandom }
   if (StoreNode === undefined) return repository
   const connect: Repository['connect'] = (use, signal) => {
     const params = { repository: name, ...(use === 'add' && { adds: '1' }) }
@@ -236,6 +244,7 @@ export async function prepareRestic(
   let job: ResticSettings['job'] = { hasNetwork: true }
   const env = {
     RESTIC_PASSWORD: repository.password,
+    RESTIC_KEY_HINT: fastKeyPrefix,
     RESTIC_REPOSITORY: address === null ? `rclone:${name}` : repositoryUrl(address, name),
   }
 

@@ -87,6 +87,12 @@ export interface ResticOptions {
    * alone decides which locks are stale.
    */
   readonly locks?: Pick<RepositoryLocks, 'hostname' | 'lease' | 'clear'> | undefined
+  /** The function of `fast-key.ts`. Without it, a repository gets no fast key. */
+  readonly addFastKey?: (
+    repository: Repository,
+    readMasterKey: () => Promise<Buffer>,
+    signal: AbortSignal,
+  ) => Promise<void>
   /** Runs the restic program. Default: `runProgram`. */
   readonly run?: typeof runProgram
 }
@@ -159,6 +165,8 @@ const maxUnreadableSnapshots = 16
 
 const lockEntry = z.object({ time: z.string(), exclusive: z.boolean(), hostname: z.string() })
 
+const masterKey = z.object({ mac: z.object({ k: z.base64(), r: z.base64() }), encrypt: z.base64() })
+
 const snapshotEntry = z.object({
   id: z.string().regex(/^[\da-f]{64}$/),
   time: z.string(),
@@ -221,6 +229,19 @@ export class Restic {
       if (!isFault(error, 'backup/no-repository')) throw error
       return this.#init()
     })
+  }
+
+  /** Adds a fast key if the password allows that. A failure is ignored, because restic's own key stays. */
+  async ensureFastKey(): Promise<void> {
+    const { addFastKey, signal } = this.#options
+    if (!addFastKey || !this.#repository.isPasswordRandom || this.#repository.isReadOnly) return
+
+    const readMasterKey = async (): Promise<Buffer> =>
+      Buffer.from(JSON.stringify(await this.#query(['cat', 'masterkey'], masterKey)))
+    using limit = deadline(systemClock, flushTimeoutMs, signal)
+    await addFastKey(this.#repository, readMasterKey, limit.signal).catch(() =>
+      signal?.throwIfAborted(),
+    )
   }
 
   /** Asks a store or a manager whether it takes more data. It throws their reason for cutting a backup. */
@@ -448,6 +469,12 @@ export class Restic {
 
   async #init(): Promise<void> {
     await this.#run(['init'])
+    await this.#flushNewRepository()
+    await this.ensureFastKey()
+  }
+
+  /** restic flushes nothing over SFTP. */
+  async #flushNewRepository(): Promise<void> {
     const address = directAddressOf(this.#repository)
     if (address?.kind !== 'sftp') return
     const keys =

@@ -13,7 +13,7 @@ import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import type { DurableFolder } from './durable-folder.ts'
+import { commitFile, uploadSuffix, type DurableFolder } from './durable-folder.ts'
 import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
@@ -77,6 +77,11 @@ export class FileNames {
 
   has(name: string): boolean {
     return this.#prefixes.has(Number.parseInt(name.slice(0, 13), 16))
+  }
+
+  /** Whether a name begins with these digits, of which there may be 13. */
+  hasPrefix(digits: string): boolean {
+    return [...this.#prefixes].some((it) => it.toString(16).padStart(13, '0').startsWith(digits))
   }
 }
 
@@ -161,6 +166,24 @@ export class TargetSession implements AsyncDisposable {
       for (const [action, status] of Object.entries({ write: written, read, delete: deleted })) {
         if (status !== 200) throw new Error(`cannot ${action} a lock: status ${status}`)
       }
+    })
+  }
+
+  /**
+   * Adds a small file, which gets its name only once all of it is on the disk.
+   *
+   * @throws MeshError `backup/failed` or `backup/interrupted`. The session is then unusable.
+   */
+  async addFile(path: string, content: string, signal: AbortSignal): Promise<void> {
+    const { folder } = this
+    const upload = folder ? `${path}-${randomBytes(6).toString('hex')}${uploadSuffix}` : path
+    await this.#explained(signal, async () => {
+      const fields = { 'content-length': Buffer.byteLength(content) }
+      const status = await responseStatus(
+        this.request('POST', `/${upload}`, fields).end(content).resume(),
+      )
+      if (status !== 200) throw new Error(`cannot write ${path}: status ${status}`)
+      if (folder) await commitFile(folder, upload, path)
     })
   }
 

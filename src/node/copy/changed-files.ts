@@ -43,7 +43,8 @@ export interface FinalCopy extends AsyncDisposable {
  * store whole seconds, and the kernel's coarse clock.
  */
 const marginMs = 2000
-const maxClockStepMs = 500
+/** The largest step of the wall clock after which times still count. */
+export const maxClockStepMs = 500
 /** How often a watch reads the clock. It can miss a step that is undone within this time. */
 const clockCheckPeriodMs = 250
 /**

@@ -1,4 +1,5 @@
 // Runs several programs from one launcher. A launcher costs ten times as much as rsync does for a small volume.
+import { lstat, rmdir } from 'node:fs/promises'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
 import { failureOf, missingProgram, type CopyProgram } from './programs.ts'
@@ -71,6 +72,20 @@ export async function runCommands(
     isClean &&= exit.code === 0
   }
   return isClean
+}
+
+/** Like `removeTree`, from one launcher. The folders must be meshd's own, and may be missing. */
+export async function removeTrees(folders: readonly string[]): Promise<void> {
+  const existing = []
+  for (const folder of folders) if (await lstat(folder).catch(() => null)) existing.push(folder)
+
+  const commands = existing.map((folder): CopyCommand => ({
+    program: 'find',
+    args: [folder, '-xdev', '-mindepth', '1', '-delete'],
+    job: { access: 'change', write: [folder] },
+  }))
+  await runCommands(commands, { signal: new AbortController().signal })
+  for (const folder of existing) await rmdir(folder)
 }
 
 /** Returns the run of a shell that runs the commands. */

@@ -8,6 +8,7 @@ import {
   renameSync,
   rmSync,
   symlinkSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { mkdtempDisposable } from 'node:fs/promises'
@@ -17,6 +18,7 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
+import type { Clock } from '#mesh/base/clock.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
@@ -46,7 +48,10 @@ class FakeRestic {
   }
 
   async prepare(): Promise<void> {}
-  snapshots = async ({ id = '' } = {}) => this.stored.filter((it) => it.id.startsWith(id))
+  async ensureFastKey(): Promise<void> {}
+  async requireCapacity(): Promise<void> {}
+  snapshots = async ({ id = '' }: { id?: string | readonly string[] } = {}) =>
+    this.stored.filter((it) => [id].flat().some((prefix) => it.id.startsWith(prefix)))
   sizeOf = async () => 0
   async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
     // restic does not follow a link.
@@ -56,6 +61,10 @@ class FakeRestic {
     const content = readFileSync(join(cwd, name, name === 'dump' ? '' : 'file'), 'utf8')
     return { id: this.add(content, tags), bytes: content.length }
   }
+  backupBytes = async (_name: string, _input: unknown, tags: readonly string[]) => ({
+    id: this.add('state', tags),
+    bytes: 1,
+  })
   async forget(ids: readonly string[]): Promise<void> {
     this.stored = this.stored.filter(({ id }) => !ids.some((prefix) => id.startsWith(prefix)))
   }
@@ -66,8 +75,14 @@ class FakeRestic {
   }
 }
 
-/** The home of the volume `data`, which has one file and one task. */
-async function startHome(labels: Record<string, string> = {}) {
+const lateClock: Clock = { ...systemClock, nowMs: () => Date.now() - 3_600_000 }
+
+/**
+ * The home of the volume `data`, which has one file and one task.
+ *
+ * @param clock - By default it is late, so that the file always counts as just written.
+ */
+async function startHome(labels: Record<string, string> = {}, clock = lateClock) {
   await using scope = new AsyncDisposableStack()
   const { path: root } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-backup-')))
   const paths = volumePaths(root, 'data')
@@ -119,6 +134,7 @@ async function startHome(labels: Record<string, string> = {}) {
   })
   const restic = new FakeRestic()
   const spare = new FakeRestic()
+  const ofState = new FakeRestic()
   /** The signal of each run that has opened the volume's repository. */
   const opened: AbortSignal[] = []
   const access = new DataAccess()
@@ -132,13 +148,13 @@ async function startHome(labels: Record<string, string> = {}) {
         engine: self === cluster.node(1) ? engine : null,
         taskAccess: async () => ({ exec }) as unknown as TaskAccess,
         openFolder(target, folder, signal) {
-          if (folder === 'cluster') return new FakeRestic() as unknown as Restic
+          if (folder === 'cluster') return ofState as unknown as Restic
           opened.push(signal)
           return (target === 'spare' ? spare : restic) as unknown as Restic
         },
         access,
-        state: {} as StateFile,
-        clock: systemClock,
+        state: { encode: async () => [] } as unknown as StateFile,
+        clock,
         log: silentLog,
         node: {
           isCurrent: true,
@@ -156,7 +172,8 @@ async function startHome(labels: Record<string, string> = {}) {
     )
   }
   const run = async (action: BackupAction = 'backup'): Promise<BackupOutcome> => {
-    cluster.request(action, 'data')
+    if (action === 'backup') cluster.requestAsPerson('data')
+    else cluster.request(action, 'data')
     await waitFor('the run ends', () => cluster.running.length === 0)
     assert.ok(!task.isPaused && !existsSync(join(paths.directory, 'backup')))
     return cluster.repository('data').Outcomes[action] ?? assert.fail()
@@ -189,6 +206,45 @@ test('a backup has what the task wrote until its pause, and none counts after an
   assert.match((await home.run()).Error ?? '', /started or stopped during the copy/)
   assert.deepEqual(home.contents(), ['final'])
 })
+
+for (const [schedule, keepsCopy] of [
+  ['*/5 * * * *', true],
+  ['@daily', false],
+] as const) {
+  test(`with the schedule ${schedule}, an unchanged volume needs no pause and no upload`, async () => {
+    // A file counts as changed for some seconds after its last write.
+    let aheadMs = 0
+    await using home = await startHome(
+      { 'mesh.backup': schedule },
+      { ...systemClock, monotonicMs: () => performance.now() + aheadMs },
+    )
+    const copy = join(home.paths.directory, 'backup-copy')
+    const rest = () =>
+      waitFor(
+        'the file is at rest',
+        () => Date.now() - lstatSync(join(home.paths.data, 'file')).ctimeMs > 2100,
+      )
+
+    await rest()
+    for (const _ of [1, 2]) assert.equal((await home.run()).Result, 'succeeded')
+    assert.deepEqual(
+      [home.contents(), home.task.pauses, existsSync(copy)],
+      [['first'], 0, keepsCopy],
+    )
+    assert.equal(home.cluster.repository('data').Backups.length, 2)
+
+    // Neither the size nor the time of modification shows this change.
+    const { atime, mtime } = lstatSync(join(home.paths.data, 'file'))
+    home.write('other')
+    utimesSync(join(home.paths.data, 'file'), atime, mtime)
+    await home.run()
+    assert.deepEqual(home.contents(), ['first', 'other'])
+    assert.deepEqual(home.cluster.repository('data').UnpausedWriters?.length, 1)
+
+    aheadMs = 2 * 3_600_000
+    await waitFor('a copy that no run has used is deleted', () => !existsSync(copy))
+  })
+}
 
 for (const method of ['pause', 'stop', 'live']) {
   test(`a rollback ends a backup with the method ${method}, which stores nothing of its data`, async () => {
@@ -253,7 +309,7 @@ test('a task is paused once for two targets, and a target that fails does not af
   home.cluster.addTarget('spare')
   await home.run()
   assert.deepEqual([home.task.pauses, home.contents(), home.spare.stored.length], [1, ['first'], 1])
-  home.spare.prepare = () => Promise.reject(new Error('no route'))
+  home.spare.backup = () => Promise.reject(new Error('no route'))
   assert.equal((await home.run()).Result, 'succeeded')
   assert.match(home.cluster.repository('data', 'spare').Outcomes.backup?.Error ?? '', /no route/)
 })

@@ -21,6 +21,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetsOf, type BackupTarget } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
+import { addFastKey } from '#node/backup/fast-key.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
 import { toRepository, type Repository } from '#node/backup/repository.ts'
@@ -28,6 +29,7 @@ import { Restic } from '#node/backup/restic.ts'
 import { restoreInto } from '#node/backup/restore.ts'
 import { BackupStore } from '#node/backup/store.ts'
 import { listFolders, openTargetSession, responseOf } from '#node/backup/target-session.ts'
+import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock as clock } from '#platform/runtime/system-clock.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { locksOf } from '#test/support/backup/locks.ts'
@@ -85,6 +87,37 @@ async function assertRoundTrip(repository: Repository): Promise<void> {
     [['c']],
   )
   await assert.rejects(new Restic({ ...repository, password: 'two' }).ensure(), /wrong-password/)
+  await assertFastKey(repository)
+}
+
+/** Checks that only a random password gets a second key, once, and that restic opens the repository with it. */
+async function assertFastKey(repository: Repository): Promise<void> {
+  let listed = ''
+  const listingKeys: typeof runProgram = async (program, args, options) => {
+    const listing = args.includes('config')
+      ? [...args.slice(0, args.indexOf('cat')), 'key', 'list', '--json', '--no-lock']
+      : args
+    const exit = await runProgram(program, listing, options)
+    listed = String(exit.output)
+    return exit
+  }
+  const keysAfter = async (isPasswordRandom: boolean): Promise<string[]> => {
+    const restic = new Restic({ ...repository, isPasswordRandom }, { addFastKey, run: listingKeys })
+    await restic.ensureFastKey()
+    await restic.exists()
+    const keys = JSON.parse(listed.slice(listed.indexOf('[{'))) as {
+      current: boolean
+      userName: string
+    }[]
+    return keys
+      .map(
+        ({ current, userName }) => `${userName.startsWith('fast-') ? 'fast' : 'slow'} ${current}`,
+      )
+      .sort()
+  }
+
+  assert.deepEqual(await keysAfter(false), ['slow true'])
+  for (const _ of [1, 2]) assert.deepEqual(await keysAfter(true), ['fast true', 'slow false'])
 }
 
 function hostKeysOf({ address }: TargetServer): Promise<string[]> {

@@ -79,6 +79,10 @@ const backups = async (): Promise<string[]> =>
 const isPaused = async (): Promise<boolean> =>
   (await engine.docker('ps', '-q', '-f', 'status=paused')) !== ''
 
+/** Changes the volume until disposal. Data at rest needs no pause. */
+const keepWriting = (): Disposable =>
+  setInterval(() => writeFileSync(join(volumes, 'data/_data/busy'), String(Date.now())), 100)
+
 /** Runs restic alone on the volume's repository. */
 async function restic(...args: string[]): Promise<string> {
   const name = readdirSync(s3.dir).find((it) => it.startsWith('volume-data-')) ?? assert.fail()
@@ -140,6 +144,7 @@ test('a new target says what it pauses and omits, and backs up without a request
 
 test('a paused task fails no request, and is thawed in time, also without its daemon', async () => {
   const before = await tasks()
+  using _ = keepWriting()
   writeFileSync(stallFile, '')
   const run = failureOf('backup', 'run', 'db')
   const [program, ...args] = [
@@ -184,7 +189,10 @@ test('a backup that would fill the disk does not start', async () => {
     /not enough disk space: the copy needs 53 MB/,
   )
   rmSync(large)
-  assert.deepEqual([await backups(), existsSync(join(volumes, 'data/backup'))], [before, false])
+  assert.deepEqual(
+    [await backups(), existsSync(join(volumes, 'data/backup-copy'))],
+    [before, false],
+  )
 })
 
 test('the method stop copies after a clean stop, and starts the service again', async () => {
@@ -198,6 +206,15 @@ test('the method stop copies after a clean stop, and starts the service again', 
 })
 
 test('a dump is stored and verified, and retention keeps the verified one', async () => {
+  // With a second mount, the dump would be stored beside the files.
+  await ctl(
+    'service',
+    'update',
+    '--mount-rm=/host',
+    '--label-rm=mesh.backup.exclude',
+    '--label-rm=mesh.volume.shared',
+    'db',
+  )
   await label('mesh.backup.keep=last=1')
   await label('mesh.backup.dump=echo dumped')
   await label('mesh.backup.verify=grep dumped && test -s /data/dump')
@@ -263,6 +280,7 @@ test('a task whose checks fail after a pause is still replaced', async () => {
     'db',
   )
   const before = await tasks()
+  using _ = keepWriting()
   writeFileSync(stallFile, '')
   await ctl('backup', 'run', '--detach', 'db')
   await waitFor('the task is paused', isPaused)

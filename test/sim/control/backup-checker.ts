@@ -6,7 +6,7 @@ import { volumesOf } from '#model/volumes/volume.ts'
 import type { ReportViolation } from '../seed-search.ts'
 import type { Commit } from './committed-log.ts'
 
-/** Checks that a run that has ended never returns, and that a stored backup stays listed. */
+/** Checks that a run that has ended never returns, and that a stored backup stays listed until it expires. */
 export class BackupChecker {
   readonly #report: ReportViolation
   /** Pairs of a repository's id and a run's id. */
@@ -22,14 +22,16 @@ export class BackupChecker {
     if (before.list(repositoryKind) === after.list(repositoryKind)) return
     for (const former of repositoriesOf(before)) {
       const id = repositoryId(former.Target, former.Name)
-      const { Run, Backups = [] } = getBody(after, repositoryKind, id) ?? {}
+      const { Run, Backups = [], Expired = [] } = getBody(after, repositoryKind, id) ?? {}
       if (former.Run && former.Run.ID !== Run?.ID) this.#ended.add(`${id} ${former.Run.ID}`)
       if (Run && this.#ended.has(`${id} ${Run.ID}`)) {
         this.#report('backups', `run ${Run.ID} of ${id} has returned after its end`)
       }
-      const lost = former.Backups.find(({ ID }) => !Backups.some((backup) => backup.ID === ID))
+      // The simulated managers remove nothing, so only the leader's retention may unlist a backup.
+      const known = [...Backups.map(({ ID }) => ID), ...Expired]
+      const lost = former.Backups.find(({ ID }) => !known.includes(ID))
       if (lost) this.#report('backups', `backup ${lost.ID} of ${id} is no longer listed`)
-      if (former.Volume) this.stored += Backups.length - former.Backups.length
+      if (former.Volume) this.stored += Number(Backups[0]?.ID !== former.Backups[0]?.ID)
     }
   }
 }

@@ -8,6 +8,7 @@ import { silentLog as log } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { repositoryKind } from '#model/backup/repository.ts'
+import { backupTargetByName } from '#model/backup/target.ts'
 import { getBody } from '#model/catalog-object.ts'
 import type { Repository } from '#node/backup/repository.ts'
 import { RepositoryLocks, type ResticLock } from '#node/backup/restic-locks.ts'
@@ -79,6 +80,13 @@ export class BackupWorld {
     for (const at of this.#links.keys()) this.#start(at)
     cluster.settle()
     this.clock.every(2000, () => this.#lead())
+  }
+
+  /** Gives the target another schedule. */
+  async changeTarget(): Promise<void> {
+    await this.clock.run(4000)
+    const target = backupTargetByName(this.cluster.catalog, 'offsite')
+    this.cluster.addTarget('offsite', { ...target, Schedule: '@weekly' })
   }
 
   /** Changes the link of a node for some time. `off` also ends its daemon. */
@@ -212,6 +220,7 @@ export class BackupWorld {
     const restic: Partial<Record<keyof Restic, unknown>> = {
       exists: () => run('prepare'),
       requireCapacity: () => run('prepare'),
+      ensureFastKey: async () => {},
       prepare: async () => {
         const manager = await run('prepare')
         const files = { list: async () => [...this.locks.values()], unlock: () => assert.fail() }

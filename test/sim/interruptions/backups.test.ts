@@ -25,7 +25,8 @@ const faults: Readonly<Record<string, (world: BackupWorld, at: number) => void>>
 /** Requests an action, and waits as long as `meshctl` would. */
 async function perform({ cluster, clock, violations }: BackupWorld, action: BackupAction) {
   const before = cluster.repository('data').Outcomes[action]?.RunID
-  cluster.request(action, 'data')
+  if (action === 'backup') cluster.requestAsPerson('data')
+  else cluster.request(action, 'data')
   const hasEnded = (): boolean => {
     const { Outcomes, Run, Requested = [] } = cluster.repository('data')
     if (Outcomes.verify?.Result === 'failed') violations.push('the backup is unrestorable')
@@ -44,6 +45,8 @@ for (const [operation, phase, action] of phases) {
         test(`${operation} (${phase}) of a ${kind}'s volume: ${role}, ${fault}`, async () => {
           const world = new BackupWorld(home)
           await perform(world, 'backup')
+          // A repository that has worked since the last change of its target is not prepared again.
+          if (phase === 'prepare') await world.changeTarget()
           let isInjected = false
           world.onPhase = (current) => {
             if (current !== phase || isInjected) return

@@ -1,7 +1,7 @@
 // The catalog of a cluster with backups, in which a test plays the leader's loop and the nodes.
 import assert from 'node:assert/strict'
 import { planBackups } from '#manager/backup/planning/plan.ts'
-import { withRequest } from '#manager/backup/planning/runs.ts'
+import { withBackupRequest, withRequest } from '#manager/backup/planning/runs.ts'
 import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
@@ -105,10 +105,17 @@ export class BackupCluster {
     this.put('node', this.node(at), { ...body, Status: { ...body?.Status, State } }, claims)
   }
 
-  /** As `meshctl backup run` or `verify` for one volume. */
+  /** Makes a backup or a trial restore of one volume due. */
   request(action: BackupAction, volume: string): void {
     const subjects = backupSubjectsOf(this.catalog).filter((it) => it.body.Volume?.Name === volume)
     this.#apply(subjects.flatMap((it) => putRepository(it, withRequest(it.body, action))))
+    this.settle()
+  }
+
+  /** As a person's `meshctl backup run`, which retention spares and a pruning follows. */
+  requestAsPerson(volume: string): void {
+    const subjects = backupSubjectsOf(this.catalog).filter((it) => it.body.Volume?.Name === volume)
+    this.#apply(subjects.flatMap((it) => putRepository(it, withBackupRequest(it.body))))
     this.settle()
   }
 

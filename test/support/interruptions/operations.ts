@@ -94,7 +94,7 @@ async function backup({ site, home, received }: OperationContext): Promise<Prepa
     senders: [home],
     roles: { home, store: site.store },
     phases: {
-      staging: () => globSync(`${site.volumeDir(home)}/backup/**/_data`).length > 0,
+      staging: () => globSync(`${site.volumeDir(home)}/backup-copy/_data`).length > 0,
       uploading: () => received(site.store) > startedBytes,
       // The lock of the upload is older than its snapshot.
       pruning: () => newestMs('snapshots') > startedMs && newestMs('locks') > newestMs('snapshots'),

@@ -11,6 +11,7 @@ import type { Transfer } from '#model/volumes/transfer.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { restoreMount } from '#node/backup/run/node-mounts.ts'
 import type { BackupContext, RunItem } from '#node/backup/run/run-context.ts'
+import { BackupCopies } from '#node/backup/run/backup-copies.ts'
 import { stageVolumes } from '#node/backup/run/stage-volumes.ts'
 import type { VolumeUser } from '#node/containers/engine-volumes.ts'
 import { DataAccess } from '#node/data/access.ts'
@@ -98,9 +99,9 @@ export class DataSite implements AsyncDisposable {
     const { base, name, isIncluded } = this.#site
     await using scope = new AsyncDisposableStack()
     const subject = isIncluded ? { Mount: { Source: name, Node: idOf('a') } } : {}
-    const item = { Volume: { ID: 'v', Name: name }, Run: {}, ...subject } as RunItem
+    const item = { Name: name, Volume: { ID: 'v', Name: name }, Run: {}, ...subject } as RunItem
     const staged =
-      (await stageVolumes([item], this.#backupContext(scope))).get(item) ?? assert.fail()
+      (await stageVolumes([item], this.#backupContext(scope))).get(name) ?? assert.fail()
     if (staged instanceof Error) throw staged
     shellIn(base, `rm -rf backup; cp -a '${staged.parent}/${staged.name}' backup`)
     return join(base, 'backup')
@@ -224,7 +225,8 @@ export class DataSite implements AsyncDisposable {
   }
 
   #backupContext(scope: AsyncDisposableStack): BackupContext {
-    return { ...this.#deps(), signal, scope } as never
+    const deps = this.#deps()
+    return { ...deps, signal, scope, copies: new BackupCopies(deps.clock) } as never
   }
 
   #deps(node = 'a') {

@@ -12,7 +12,7 @@ import type { Backup, BackupAction, BackupOutcome, BackupRun } from '#model/back
 import { explainShrinkage } from '#model/backup/size-check.ts'
 import type { BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
-import { readBackupProblem, readRunError } from '#model/backup/backup-problem.ts'
+import { explainUnpaused, readBackupProblem, readRunError } from '#model/backup/backup-problem.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
@@ -54,6 +54,17 @@ const backupColumns = {
 const subjectOf = ({ Volume, Name }: BackupReport): string => Volume?.Name ?? Name
 const sizeOf = (backup?: Backup): string =>
   backup?.Bytes === undefined ? '' : humanBytes(backup.Bytes)
+const isCovered = ({ Status }: BackupReport): boolean => Status !== 'off' && Status !== 'removed'
+
+/** Leaves out each excluded mount that is backed up all the same, for another service that writes to it. */
+const withoutCovered = (
+  gaps: readonly SkippedMount[],
+  reports: readonly BackupReport[],
+): SkippedMount[] =>
+  gaps.filter(
+    ({ Mount, IsExcluded }) =>
+      !IsExcluded || !reports.some((it) => isCovered(it) && subjectOf(it) === Mount),
+  )
 
 /**
  * `backup ls`: prints a row for each repository or, given a name, a row for each of its backups.
@@ -79,9 +90,11 @@ export async function listBackups(
     }
   }
 
-  const gaps = await client.call('GET /mesh/backups/gaps', { query: { name } })
+  const gaps = await client.call('GET /mesh/backups/gaps', { query: { name, excluded: true } })
   const isForScript = flags.quiet === true || flags.format !== undefined
-  for (const text of describeGaps(gaps)) io[isForScript ? 'err' : 'out'](`\n${text}\n`)
+  for (const text of describeGaps(withoutCovered(gaps, reports))) {
+    io[isForScript ? 'err' : 'out'](`\n${text}\n`)
+  }
   if (reports.length === 0 && (await client.call('GET /mesh/backup-targets')).length === 0) {
     io.err('Nothing is backed up. Add a target with: meshctl backup target add\n')
   }
@@ -146,13 +159,10 @@ export async function requestAndWait(
   const { client, io } = session
   const reports = await client.call('GET /mesh/backups', { query: { name, target: flags.target } })
   const gaps = await client.call('GET /mesh/backups/gaps', { query: { name, excluded: true } })
-  const covered = reports.filter(({ Status }) => Status !== 'off' && Status !== 'removed')
+  const covered = reports.filter(isCovered)
   const canVerify = action === 'verify' && covered.some(({ Backups }) => Backups.length > 0)
   const unverified = canVerify ? covered.filter(({ Backups }) => Backups.length === 0) : []
-  // Another service that writes to an excluded mount may still have it backed up.
-  const leftOut = gaps.filter(
-    ({ Mount, IsExcluded }) => !IsExcluded || !covered.some((it) => subjectOf(it) === Mount),
-  )
+  const leftOut = withoutCovered(gaps, reports)
   const lacking = [...leftOut.filter((it) => !it.IsExcluded), ...unverified.map(gapOfUnverified)]
 
   // The API refuses a request that selects nothing, which would hide what is lacking.
@@ -244,6 +254,8 @@ function printSuccess(
     const why = 'its service was removed, or it is not of the kind that mesh.backup.verify expects'
     if (!isVerified) io.err(`warning: the backup was not checked, because ${why}\n`)
   }
+  const unpaused = action === 'backup' && explainUnpaused(report)
+  if (unpaused) io.err(`warning: ${unpaused.what}; ${unpaused.hint}\n`)
   const warning = runErrorOf(Outcomes[action])
   if (warning !== undefined) io.err(`warning: ${formatCause(readRunError(warning, report))}\n`)
 }

@@ -61,15 +61,16 @@ export async function readPassword({ io }: Session, file: string): Promise<strin
 const section = (title: string, rows: readonly (readonly string[])[]): string[] =>
   rows.length === 0 ? [] : [`${title}\n${formatTable(rows).trimEnd().replaceAll(/^/gm, '  ')}`]
 
-/** Returns the paragraph about the mounts that no backup holds, or none. */
-export const describeGaps = (gaps: readonly SkippedMount[]): string[] =>
-  section(
-    'Not backed up:',
-    gaps.map(({ Service, Mount, Reason }) => [Service, Mount, Reason]),
-  ).map(
+const gapRow = ({ Service, Mount, Reason }: SkippedMount): string[] => [Service, Mount, Reason]
+
+/** Returns the paragraphs about the data that no backup holds, by accident and on purpose. */
+export const describeGaps = (gaps: readonly SkippedMount[]): string[] => [
+  ...section('Not backed up:', gaps.filter((it) => !it.IsExcluded).map(gapRow)).map(
     (table) =>
       `${table}\nThe label mesh.backup.include adds a mount that has no home. mesh.backup.exclude\nexcludes one mount, and mesh.backup=none a service. meshctl doctor has the step for each.`,
-  )
+  ),
+  ...section('Left out by a label:', gaps.filter((it) => it.IsExcluded).map(gapRow)),
+]
 
 function describe({ Password, Repositories: covered, Skipped }: AddedBackupTarget): string[] {
   const using = (method: string): string[][] => {

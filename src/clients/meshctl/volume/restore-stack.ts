@@ -89,9 +89,10 @@ function describePlan(
     ),
   ]
 
-  if (Parts.length > 1) {
-    const times = Parts.flatMap(({ Backups }) => Backups.map(({ TakenAt }) => Date.parse(TakenAt)))
-    const spread = humanDuration(Math.max(...times) - Math.min(...times)).toLowerCase()
+  const times = Parts.flatMap(({ Backups }) => Backups.map(({ TakenAt }) => Date.parse(TakenAt)))
+  const spreadMs = Math.max(...times) - Math.min(...times)
+  if (Parts.length > 1 && spreadMs > 0) {
+    const spread = humanDuration(spreadMs).toLowerCase()
     lines.push(`The backups are ${spread} apart, so a write of that time may be in only some.`)
   }
   return [...lines, 'The tasks stay stopped until all these volumes are restored.']

@@ -1,8 +1,8 @@
 // Decides which backups of a run are dumps, and wakes the sleeping services that need one.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { decidingUsers, type BackupSubject } from '#model/backup/planning/coverage.ts'
-import { isDumped } from '#model/backup/planning/included-mounts.ts'
+import type { BackupSubject } from '#model/backup/planning/coverage.ts'
 import { isShrunken, type BackupRun } from '#model/backup/repository.ts'
+import type { RunResult } from '#model/backup/run-record.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -36,9 +36,6 @@ const idOf = (change: Change): string => ('object' in change ? change.object.id 
 
 const commandOf = ({ service }: VolumeUse): string | null => backupSettingsOf(service.labels).dump
 
-const dumpingUsers = ({ users }: BackupSubject): VolumeUse[] =>
-  decidingUsers(users).filter(isDumped)
-
 /** Plans the dumps of the subjects that are backed up together. A stopped service is not asleep, and never wakes. */
 export function planDumps(
   group: readonly BackupSubject[],
@@ -47,16 +44,15 @@ export function planDumps(
 ): DumpPlan {
   const woken = new Set<ServiceView>()
   for (const subject of group) {
-    const user = dumpingUsers(subject).find((it) => needsWake(subject, it, catalog))
-    if (user !== undefined) woken.add(user.service)
+    const { dumper } = subject
+    if (dumper && needsWake(subject, dumper, catalog)) woken.add(dumper.service)
   }
 
   const dumps = new Map<BackupSubject, NonNullable<BackupRun['Dump']>>()
   for (const subject of group) {
-    const user = dumpingUsers(subject).find(
-      (it) => (woken.has(it.service) && getsTask(it)) || hasTask(subject, it, catalog),
-    )
+    const { dumper: user } = subject
     if (user === undefined) continue
+    if (!(woken.has(user.service) && getsTask(user)) && !hasTask(subject, user, catalog)) continue
     const { Sleep } = trafficStateOf(catalog, user.service.id)
     const isWaking = woken.has(user.service) || (Sleep !== undefined && hasJustWoken(Sleep, nowMs))
     const dump = { ServiceID: user.service.id, Command: commandOf(user) ?? '' }
@@ -66,6 +62,16 @@ export function planDumps(
   const wakes = [...woken].flatMap((it) => planWake(catalog, it, 'for a backup', nowMs))
   // Two services may need the same third one.
   return { dumps, wakes: [...new Map(wakes.map((it) => [idOf(it), it])).values()] }
+}
+
+/** Returns how a dump beside the files ends that `planDumps` has not planned. The last dump of a sleeping service is current. */
+export function resultWithoutDump(
+  { dumper, body }: BackupSubject,
+  catalog: CatalogReader,
+): RunResult {
+  const isSleeping = dumper && isAsleep(trafficStateOf(catalog, dumper.service.id), dumper.service)
+  if (isSleeping && body.Backups.length > 0) return { Result: 'succeeded' }
+  return { Result: 'failed', Error: 'no task runs for mesh.backup.dump' }
 }
 
 /**

@@ -13,20 +13,28 @@ import {
   type BackupRepository,
   type BackupRun,
 } from '#model/backup/repository.ts'
-import { hasExpiredBackups } from '#model/backup/retention.ts'
+import { completenessOn } from '#model/backup/complete-runs.ts'
+import {
+  hasExpiredBackups,
+  wasPrunedToday,
+  withoutExpiredBackups,
+} from '#model/backup/retention.ts'
 import {
   cutBackups,
+  maxRemovedBackups,
   runRecordKey,
   type RunResult,
   type StoredSnapshot,
 } from '#model/backup/run-record.ts'
 import { withAddedBackup, withSizeCheck } from '#model/backup/size-check.ts'
 import { nodeById } from '#model/node.ts'
+import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { isAbandoned, maxOutageMs, withInterruption, withoutInterruption } from './interruptions.ts'
 import {
   dayMs,
   hasHadTurn,
   isBeingRead,
+  isUpgraded,
   obstacleOf,
   recordOfRun,
   retryDelaysMs,
@@ -121,8 +129,9 @@ function afterReport(
   subject: BackupSubject,
   run: BackupRun,
   record: RunResult | StoredSnapshot,
-  { catalog, leader, nowMs }: BackupPlanInput,
+  input: BackupPlanInput,
 ): BackupRepository {
+  const { leader, nowMs } = input
   const { body } = subject
   const end = (result: RunResult, Backups = body.Backups): BackupRepository =>
     withResult({ ...subject, body: { ...body, Backups } }, run, result, nowMs)
@@ -148,31 +157,120 @@ function afterReport(
     if (record.Result !== 'succeeded') return end({ Error: invalid.Error, ...record })
     if (run.Action === 'backup') return end(invalid)
     const mark = record.IsVerified && !isShrunken(body.Backups[0]) && { VerifiedAtMs: nowMs }
-    const marked = body.Backups.map((it, index) => (index === 0 ? { ...it, ...mark } : it))
+    const marked = body.Backups.map((it) =>
+      it.ID === body.Backups[0]?.ID ? { ...it, ...mark } : it,
+    )
     return end(record, marked)
   }
 
-  // A snapshot was stored, and the leader prunes next.
-  const { ID, Bytes, Error } = record
-  if (run.Action !== 'backup' || body.Backups.some((it) => it.ID === ID)) return end(invalid)
-  const { Dump, Folder, Images, ...step } = run
-  const Run = { ...step, Folder, Node: leader, Pruning: Error === undefined ? {} : { Error } }
-  if (Error !== undefined) return { ...body, Run }
+  const { ID, Error } = record
+  const isUnchanged = run.Shared !== undefined && ID === run.Base && Error === undefined
+  const isKnown = body.Backups.some((it) => it.ID === ID) || body.Expired?.includes(ID) === true
+  if (run.Action !== 'backup' || isKnown !== isUnchanged) return end(invalid)
 
-  const added = {
-    ID,
-    AtMs: run.RestorePoint?.AtMs ?? Math.min(Math.max(record.AtMs, run.StartedAtMs), nowMs),
-    ...(Folder !== body.Name && { Folder }),
-    ...(Bytes !== undefined && { Bytes }),
-    ...(Dump && { IsDump: true }),
-    ...((body.IsNextRequested || run.RestorePoint) && { IsRequested: true as const }),
+  const { Dump: _dump, Images: _images, ...step } = run
+  const pruning = (Pruning: NonNullable<BackupRun['Pruning']>) => ({
+    ...step,
+    Node: leader,
+    Pruning,
+  })
+  if (Error !== undefined) return { ...body, Run: pruning({ Error }) }
+
+  // The leader confirms a new snapshot next. Unchanged data needs no program, unless a person wants room.
+  const added = withReportedBackup(subject, run, record, input)
+  if (!isUnchanged) {
+    return { ...added, Run: pruning(isPruningDue(body, input) ? {} : { IsReadOnly: true }) }
   }
-  const checked = withSizeCheck(added, predecessorsOf(subject, added, catalog), body.Labels)
-  const Backups = cutBackups(withAddedBackup(checked, body.Backups))
-  // A request that came during this run is still open.
-  const { IsNextRequested: _, ...served } = body
-  const next = body.Requested?.includes('backup') ? body : served
-  return Images ? withImageSet({ ...next, Backups, Run }, Images) : { ...next, Backups, Run }
+  const listed = withoutExpired({ ...subject, body: added }, input)
+  if (body.IsNextRequested && listed.Expired) return { ...listed, Run: pruning({}) }
+  return withResult({ ...subject, body: listed }, run, { Result: 'succeeded' }, nowMs)
+}
+
+/** Lists the backup that a node has reported. That of unchanged data inherits what is known of its snapshot. */
+function withReportedBackup(
+  subject: BackupSubject,
+  run: BackupRun,
+  { ID, AtMs, Bytes, UnpausedWriters }: StoredSnapshot,
+  { catalog, nowMs }: BackupPlanInput,
+): BackupRepository {
+  const { IsNextRequested, UnpausedWriters: _former, ...body } = subject.body
+  const { Folder, Dump, Shared, Images, RestorePoint, Instant } = run
+  const ofRun = {
+    AtMs: RestorePoint?.AtMs ?? Instant?.AtMs ?? Math.min(Math.max(AtMs, run.StartedAtMs), nowMs),
+    ...(Shared && { Run: Shared }),
+    ...((IsNextRequested || RestorePoint) && { IsRequested: true as const }),
+  }
+
+  const describe = (): Backup => {
+    const base = body.Backups.find((it) => it.ID === ID)
+    if (base !== undefined) {
+      const { IsRequested: _requested, IsSpared: _spared, ImageSet: _set, ...ofSnapshot } = base
+      return { ...ofSnapshot, ...ofRun }
+    }
+    const added = {
+      ID,
+      ...ofRun,
+      ...(Folder !== body.Name && { Folder }),
+      ...(Bytes !== undefined && { Bytes }),
+      ...(Dump && { IsDump: true }),
+    }
+    return withSizeCheck(added, predecessorsOf(subject, added, catalog), body.Labels)
+  }
+
+  const next = {
+    ...body,
+    Backups: cutBackups(withAddedBackup(describe(), body.Backups)),
+    ...(UnpausedWriters && { UnpausedWriters }),
+    // A request that came during this run is still open.
+    ...(IsNextRequested && body.Requested?.includes('backup') && { IsNextRequested }),
+  }
+  return Images ? withImageSet(next, Images) : next
+}
+
+/** Whether a backup is followed by a pruning: the first of a day, one that a person has asked for, and one after trouble. */
+function isPruningDue(body: BackupRepository, { catalog, nowMs }: BackupPlanInput): boolean {
+  const { PrunedAtMs, Expired = [], Outcomes, Interruptions } = body
+  const isFirstOfDay = !wasPrunedToday(PrunedAtMs, nowMs)
+  const hasTrouble =
+    (Outcomes.backup?.Error ?? Interruptions?.backup ?? body.RecoveredFolders) !== undefined
+  const isWanted = body.IsNextRequested === true || Expired.length >= maxRemovedBackups
+  return isFirstOfDay || hasTrouble || isWanted || !isUpgraded(catalog)
+}
+
+/** Applies the retention to the list. It leaves to a pruning the snapshots of earlier folders, and of a lost cluster. */
+function withoutExpired(
+  { body, folder, stored }: BackupSubject,
+  { catalog }: BackupPlanInput,
+): BackupRepository {
+  if (!isUpgraded(catalog)) return body
+  const mayRemove = (it: Backup): boolean =>
+    folderOf(body, it) === folder &&
+    it.AtMs >= (stored?.createdAtMs ?? Infinity) &&
+    (it.Run !== undefined ||
+      !backupsOfCommonRuns(catalog, body.Volume?.ID ?? '', body.Target).includes(it.ID))
+  return withoutExpiredBackups(body, completenessOn(catalog, body.Target), mayRemove)
+}
+
+/** Takes the snapshots that a pruning has removed off both lists. */
+function withoutRemoved(
+  { Expired: noted = [], ...body }: BackupRepository,
+  removed: readonly string[],
+): BackupRepository {
+  const Backups = body.Backups.filter(({ ID }) => !removed.includes(ID))
+  const Expired = noted.filter((id) => !removed.includes(id))
+  return { ...body, Backups, ...(Expired.length > 0 && { Expired }) }
+}
+
+/** Notes that the target has the newest backup, and that a pruning has left nothing to remove. */
+function withConfirmation(
+  body: BackupRepository,
+  isPruned: boolean,
+  nowMs: number,
+): BackupRepository {
+  const Backups = body.Backups.map((it, at) => (at === 0 ? { ...it, ConfirmedAtMs: nowMs } : it))
+  if (!isPruned) return { ...body, Backups }
+  const { Expired: _, ...pruned } = body
+  return { ...pruned, Backups, PrunedAtMs: nowMs }
 }
 
 /**
@@ -228,18 +326,33 @@ function afterPruning(
 
   // Bring the list of backups in line with what the manager has found on the target.
   const { Removed = [], Missing, Unreadable, Found } = record
-  const { RecoveredFolders: _, ...complete } = subject.body
-  const kept = subject.body.Backups.filter(({ ID }) => !Removed.includes(ID)).map((backup) => {
+  const remaining = withoutRemoved(subject.body, Removed)
+  const kept = remaining.Backups.map((backup) => {
     if (Missing === undefined) return backup
     const { MissingSinceMs = nowMs, IsUnreadable: _was, ...present } = backup
     const cause = Unreadable?.includes(backup.ID) && ({ IsUnreadable: true } as const)
     return Missing.includes(backup.ID) ? { ...present, MissingSinceMs, ...cause } : present
   })
 
-  if (Found === undefined) return end({ ...subject.body, Backups: kept }, record)
-  const earlier = [...Found, ...kept.slice(1)].toSorted((left, right) => right.AtMs - left.AtMs)
-  return end({ ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }, record)
+  const { RecoveredFolders: _, ...complete } = remaining
+  const earlier = [...(Found ?? []), ...kept.slice(1)].toSorted(
+    (left, right) => right.AtMs - left.AtMs,
+  )
+  const body =
+    Found === undefined
+      ? { ...remaining, Backups: kept }
+      : { ...complete, Backups: cutBackups([...kept.slice(0, 1), ...earlier]) }
+  if (record.Result !== 'succeeded' || (record.Error ?? run.Pruning?.Error) !== undefined) {
+    return end(body, record)
+  }
+
+  const isPruned = !run.Pruning?.IsReadOnly && Removed.length < maxRemovedBackups
+  const confirmed = withConfirmation(body, isPruned, nowMs)
+  return end(withoutExpired({ ...subject, body: confirmed }, input), record)
 }
+
+const countOf = ({ Backups, Expired = [] }: BackupRepository): number =>
+  Backups.length + Expired.length
 
 /**
  * Applies the result of the pruning that followed a failed upload. The backup is repeated at once
@@ -251,9 +364,8 @@ function afterFreeingSpace(
   { Removed = [], Error: cleanup }: RunResult,
   nowMs: number,
 ): BackupRepository {
-  const { body } = subject
-  const Backups = body.Backups.filter(({ ID }) => !Removed.includes(ID))
-  if (Backups.length < body.Backups.length) return withRequest({ ...body, Backups }, 'backup')
+  const body = withoutRemoved(subject.body, Removed)
+  if (countOf(body) < countOf(subject.body)) return withRequest(body, 'backup')
   const { Error: reason = '', Remedy } = run.Pruning ?? {}
   const Error = cleanup === undefined ? reason : `${reason}; ${cleanup}`
   return withResult(subject, run, { Result: 'failed', Error, Remedy }, nowMs)
@@ -291,7 +403,8 @@ export function endRestores({ catalog, nowMs, leadsSinceMs, recordOf }: BackupPl
   })
 }
 
-function withResult(
+/** Returns a repository with the outcome of a run, and the time of its next backup. */
+export function withResult(
   subject: BackupSubject,
   run: Pick<BackupRun, 'ID' | 'Action' | 'RestorePoint'>,
   { Result, ...reported }: RunResult,

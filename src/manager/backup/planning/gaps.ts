@@ -1,12 +1,6 @@
 // The data that no backup holds.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { decidingUsers, userGroupsOf } from '#model/backup/planning/coverage.ts'
-import {
-  hasKnownNode,
-  isDumped,
-  isIncluded,
-  needsInclusion,
-} from '#model/backup/planning/included-mounts.ts'
+import { hasKnownNode, isIncluded, needsInclusion } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { backupLabel, backupSettingsOf } from '#model/labels/backup-labels.ts'
@@ -18,7 +12,6 @@ import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { howToKeep, howToLabel } from '#model/volumes/mount-hints.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
-import type { VolumeUse } from '#model/volumes/users.ts'
 import { findOwnVolume, isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { effectiveSpecOf, isCacheMount, isCacheOfImage } from '#model/anonymous-volumes.ts'
 
@@ -39,14 +32,9 @@ export function skippedMountsOf(
     Reason: 'there is no backup target',
     Remedy: 'run `meshctl backup target add`',
   }
-  const shared = userGroupsOf(catalog).filter((users) => users.length > 1)
   return servicesOf(catalog).flatMap((service) => [
     ...wantedMountsOf(catalog, service).flatMap((mount) => {
-      const cause =
-        explainGap(catalog, service, mount) ??
-        explainOwnDump(catalog, { service, mount }) ??
-        explainOtherDump({ service, mount }, shared) ??
-        (canBackUp ? null : noTarget)
+      const cause = explainGap(catalog, service, mount) ?? (canBackUp ? null : noTarget)
       if (cause === null) return []
       return { Service: service.name, Mount: mount.source || mount.target, ...cause }
     }),
@@ -168,44 +156,4 @@ function explainGap(
   }
   // A volume has no data before its first task, but a folder may.
   return mount.isBind ? gap('no task has given it a home yet', 'let the service run once') : null
-}
-
-/** Explains that the service's own dump is stored in place of this mount and of another, or returns null. */
-function explainOwnDump(catalog: CatalogReader, { service, mount }: VolumeUse): GapCause | null {
-  // The dump of a database is unlikely to contain a second volume, such as one with uploads.
-  const isBackedUp = (it: ClassifiedMount): boolean =>
-    it.class === 'kept' || (needsInclusion(it) && isIncluded({ service, mount: it }))
-  const dumped = wantedMountsOf(catalog, service).filter(
-    (it) => isBackedUp(it) && isDumped({ service, mount: it }),
-  )
-  const sources = new Set(dumped.map(({ source }) => source))
-  if (sources.size < 2 || !sources.has(mount.source)) return null
-  return {
-    Reason: `${backupLabel}.dump is stored in place of its files`,
-    Remedy: `list the mounts that the dump lacks in the label ${backupLabel}.include`,
-  }
-}
-
-const commandOf = ({ labels }: ServiceView): string | null => backupSettingsOf(labels).dump
-
-/**
- * Explains that another service's dump is stored in place of this mount's files, or returns null. A
- * volume has one backup, so if several of its writers have a dump, only the first writer's is
- * taken.
- */
-function explainOtherDump(
-  { service, mount }: VolumeUse,
-  groups: readonly (readonly VolumeUse[])[],
-): GapCause | null {
-  const other = groups
-    .filter((users) =>
-      users.some((it) => it.service === service && it.mount.target === mount.target),
-    )
-    .map((users) => decidingUsers(users).find(isDumped)?.service)
-    .find((it) => it !== undefined && commandOf(it) !== commandOf(service))
-  if (other === undefined) return null
-  return {
-    Reason: `the ${backupLabel}.dump of service ${other.name} is stored in place of its files`,
-    Remedy: `give each service a volume of its own; if that dump has all the data, mount it read-only in ${service.name}, or set ${backupLabel}=none there`,
-  }
 }

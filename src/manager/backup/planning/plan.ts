@@ -13,6 +13,7 @@ import {
   updateRepository,
   type BackupRepository,
 } from '#model/backup/repository.ts'
+import { runRecordKey } from '#model/backup/run-record.ts'
 import { planStoreNodes } from '#model/backup/store-node.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { correctedDueMs } from '#model/labels/schedule-labels.ts'
@@ -20,7 +21,7 @@ import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { endRestores, withEndedRun, withRepeats } from './end-runs.ts'
 import { minuteMs, recordOfRun, withRequest, type BackupPlanInput } from './runs.ts'
 import { startRuns, trialDueMs } from './start-runs.ts'
-import { isStateDue } from './state-backups.ts'
+import { changedStateDueMs, isStateDue } from './state-backups.ts'
 
 /** Delay of a repository's first backup. It lets the operator read what a new target will pause. */
 const firstBackupDelayMs = 15_000
@@ -40,14 +41,14 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   const subjects = backupSubjectsOf(input.catalog)
   const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
   const updates = subjects.map((subject) => {
-    const isStateStale = !subject.volume && isStateDue(subject, subjects, input, hasStored)
+    const isStateStale = !subject.volume && isStateDue(subject, subjects, hasStored)
     const afterRun = withEndedRun(subject, input)
     const body = withNextTime(subject, withRepeats(subject, afterRun, input), input)
     return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
   })
 
   const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
-  if (changes.length === 0) return startRuns(subjects, input)
+  if (changes.length === 0) return [...setInstants(subjects, input), ...startRuns(subjects, input)]
   return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
 }
 
@@ -84,8 +85,31 @@ function withNextTime(
   const bornMs = Math.min(nowMs, subject.volume?.createdAtMs ?? 0)
   const firstMs = Math.max(nowMs + firstBackupDelayMs, bornMs + minVolumeAgeMs)
   // A stored time after the next one comes from another schedule, or from a clock that was ahead.
-  const NextAtMs = correctedDueMs(backupScheduleOf(subject), storedMs ?? firstMs, nowMs)
+  const scheduledMs = correctedDueMs(backupScheduleOf(subject), storedMs ?? firstMs, nowMs)
+  const changedMs = subject.volume ? Infinity : changedStateDueMs(body, catalog, nowMs)
+  const NextAtMs = Math.min(scheduledMs, changedMs)
   return NextAtMs === storedMs ? body : { ...body, NextAtMs }
+}
+
+/** Lets the nodes of a run finish their copies, once each of them has reported that it is ready, or has failed. */
+function setInstants(
+  subjects: readonly BackupSubject[],
+  { recordOf, nowMs }: BackupPlanInput,
+): Change[][] {
+  const waiting = subjects.flatMap((subject) => {
+    const { Run } = subject.body
+    const isWaiting = Run?.Instant && Run.Instant.AtMs === undefined && !Run.Pruning
+    return isWaiting ? { subject, Run } : []
+  })
+  return [...Map.groupBy(waiting, ({ Run }) => Run.ID).values()]
+    .filter((run) =>
+      run.every(({ subject, Run }) => recordOf(Run.Node, runRecordKey(Run, subject.body))),
+    )
+    .map((run) =>
+      run.flatMap(({ subject, Run }) =>
+        putRepository(subject, { ...subject.body, Run: { ...Run, Instant: { AtMs: nowMs } } }),
+      ),
+    )
 }
 
 /**

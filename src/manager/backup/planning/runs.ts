@@ -12,6 +12,7 @@ import {
 } from '#model/backup/repository.ts'
 import { runRecordKey, type RunRecord } from '#model/backup/run-record.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
+import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { nodeById } from '#model/node.ts'
 import { describeOperation, findAwaited } from '#model/volumes/operations.ts'
 
@@ -54,9 +55,16 @@ export const withBackupRequest = (body: BackupRepository): BackupRepository => (
   IsNextRequested: true,
 })
 
+/**
+ * Whether every node knows the runs of 1.4. An earlier manager would remove a snapshot that two backups share,
+ * and an earlier home knows neither a run's `Instant` nor a dump beside the files.
+ */
+export const isUpgraded = (catalog: CatalogReader): boolean =>
+  nodesOlderThan(catalog, '1.4').length === 0
+
 /** Returns why no run of a volume can start or go on now, or null. */
 export function obstacleOf(
-  { volume, target }: BackupSubject,
+  { volume, target, body }: BackupSubject,
   catalog: CatalogReader,
 ): Problem | null {
   if (target.IsReadOnly) {
@@ -72,6 +80,12 @@ export function obstacleOf(
     return { what: `node ${store.name}, which holds target ${target.Name}, is down` }
   }
   if (volume === null) return null
+  if (body.DumpOf && !isUpgraded(catalog)) {
+    return {
+      what: 'a dump beside the files needs meshd 1.4 on every node',
+      hint: 'finish the upgrade',
+    }
+  }
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return { what: 'its home was removed from the cluster' }
   if (home.state === 'down') return { what: `its home ${home.name} is down` }
@@ -83,7 +97,7 @@ export function obstacleOf(
 }
 
 /** What a node has reported about a run, apart from its progress. */
-export type RunReport = Exclude<RunRecord, { Result: 'uploading' }>
+export type RunReport = Exclude<RunRecord, { Result: 'copied' | 'uploading' }>
 
 /** Returns what the node of a repository's run has reported, if anything. */
 export function recordOfRun(
@@ -91,7 +105,7 @@ export function recordOfRun(
   { recordOf }: BackupPlanInput,
 ): RunReport | undefined {
   const record = body.Run && recordOf(body.Run.Node, runRecordKey(body.Run, body))
-  return record?.Result === 'uploading' ? undefined : record
+  return record?.Result === 'copied' || record?.Result === 'uploading' ? undefined : record
 }
 
 /** Whether a restore reads this repository. Retention could remove its backup, or move its data. */

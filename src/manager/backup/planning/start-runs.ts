@@ -1,39 +1,47 @@
 // Decides which runs start now, on which node, and which volumes each of them takes together.
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import type { Change } from '#mesh/catalog/types.ts'
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import {
   decidingUsers,
+  hasDump,
+  nextBackupMs,
   putRepository,
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
 import { imageSetOf } from '#model/backup/image-sets.ts'
-import { isDumped } from '#model/backup/planning/included-mounts.ts'
 import {
   folderOf,
   trialSettings,
+  wasBackedUp,
+  type BackupRepository,
   type Backup,
   type BackupAction,
   type BackupRun,
   type TrialCheck,
 } from '#model/backup/repository.ts'
 import { runRecordKey } from '#model/backup/run-record.ts'
+import { targetKind } from '#model/backup/target.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { containerOptionsOf } from '#model/labels/container-options.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
-import { planDumps } from './dumps.ts'
+import { planDumps, resultWithoutDump } from './dumps.ts'
+import { withResult } from './end-runs.ts'
+import { runGroupsOf, sharedRunOf, type RunGroups } from './run-groups.ts'
 import { isBackingOff } from './interruptions.ts'
 import { planRestorePointRun, type RestorePointRun } from './restore-point-backups.ts'
 import {
   dayMs,
   hasHadTurn,
   isBeingRead,
+  isUpgraded,
   minuteMs,
   obstacleOf,
   retryDelaysMs,
   type BackupPlanInput,
 } from './runs.ts'
-import { awaitsVolume } from './state-backups.ts'
+import { awaitsVolume, stateDigestOf } from './state-backups.ts'
 
 const firstTrialDelayMs = 2 * minuteMs
 const trialIntervalMs = 7 * dayMs
@@ -46,6 +54,8 @@ const maxRunningNodes = 8
  * start keeps their pauses apart, which last only seconds.
  */
 const maxReplicaTurnMs = 2 * minuteMs
+/** A node keeps the copy of a run if the next run is due within this time. */
+const maxKeptCopyMs = 60 * minuteMs
 
 /** When the next trial restore is due. A time that lies in the future counts as long ago. */
 export function trialDueMs({ body, stored }: BackupSubject, nowMs: number): number {
@@ -118,22 +128,27 @@ export function startRuns(subjects: readonly BackupSubject[], input: BackupPlanI
       return planned ? [[subject, planned] as const] : []
     }),
   )
-  const copied = [...copyRuns.keys()]
   const due = [
-    ...copied.map((subject) => ({ subject, action: 'restore-point' as const })),
+    ...Array.from(copyRuns.keys(), (subject) => ({ subject, action: 'restore-point' as const })),
     ...ready
       .flatMap((it) => dueRunsOf(it, nowMs))
       .toSorted((a, b) => rankOf(a) - rankOf(b) || a.dueMs - b.dueMs),
   ]
+  if (due.length === 0) return []
   const starting = new Set<BackupSubject>()
+  const groups = runGroupsOf(subjects)
+  const readySet = new Set(ready)
+  const readyWith = (it: BackupSubject) => groups.ofRun(it).filter((other) => readySet.has(other))
 
   const membersOf = (
     first: BackupSubject,
     action: BackupAction | 'restore-point',
   ): BackupSubject[] => {
-    if (action === 'restore-point') return groupOf(first, copied)
-    if (action === 'backup') return groupOnAllTargets(first, ready, nowMs)
-    return groupOf(first, ready).filter((it) => it === first || it.body.Backups.length > 0)
+    if (action === 'restore-point') return groups.ofRun(first).filter((it) => copyRuns.has(it))
+    if (action === 'backup') return groupOnAllTargets(first, ready, readyWith, nowMs)
+    return groups
+      .ofTask(first)
+      .filter((it) => it === first || (readySet.has(it) && it.body.Backups.length > 0))
   }
   const isLocked = (it: BackupSubject): boolean => locksOf(it).some((lock) => locks.has(lock))
   return due.flatMap(({ subject, action }) => {
@@ -145,31 +160,122 @@ export function startRuns(subjects: readonly BackupSubject[], input: BackupPlanI
     if (group.some((it) => it.body.Run || isLocked(it))) return []
 
     for (const lock of group.flatMap(locksOf)) locks.add(lock)
-    if (subject.volume) homes.add(nodeOf(subject))
+    if (subject.volume) for (const member of group) homes.add(nodeOf(member))
     if (action !== 'verify') for (const member of group) starting.add(member)
-    const run = { ID: input.newRunId(), Node: nodeOf(subject), StartedAtMs: nowMs }
-    if (action === 'restore-point') {
-      return [group.flatMap((it) => startCopyRun(it, run, copyRuns.get(it)))]
-    }
-    const { dumps, wakes } = planDumps(action === 'backup' ? group : [], catalog, nowMs)
 
-    const start = (member: BackupSubject): Change[] => {
-      const { Requested: all = [], ...body } = member.body
-      const Requested = all.filter((other) => other !== action)
-      const Folder = action === 'backup' ? member.folder : folderOf(body, body.Backups[0])
-      const Dump = dumps.get(member)
-      const users = action === 'backup' ? member.users.map(({ service }) => service) : []
-      const Run = {
-        ...run,
-        Action: action,
-        Folder,
-        ...(users.length > 0 && { Images: imageSetOf(catalog, users) }),
-        ...(action === 'verify' ? checksOf(member) : Dump && { Dump }),
-      }
-      return putRepository(member, { ...body, ...(Requested.length > 0 && { Requested }), Run })
-    }
-    return [[...group.flatMap(start), ...wakes]]
+    const ID = input.newRunId()
+    const runOf = (it: BackupSubject): NewRun => ({ ID, Node: nodeOf(it), StartedAtMs: nowMs })
+    const start = { input, subjects, groups, runOf }
+    if (action === 'backup') return [startBackups(group, start)]
+    if (action === 'verify') return [group.flatMap((it) => startTrial(it, runOf(it)))]
+    return [group.flatMap((it) => startCopyRun(it, copyRuns.get(it), start))]
   })
+}
+
+type NewRun = Pick<BackupRun, 'ID' | 'Node' | 'StartedAtMs'>
+
+/** What the members of a new run share. */
+interface RunStart {
+  readonly input: BackupPlanInput
+  readonly subjects: readonly BackupSubject[]
+  readonly groups: RunGroups
+  readonly runOf: (member: BackupSubject) => NewRun
+}
+
+function withoutRequest(
+  { Requested: all = [], ...body }: BackupRepository,
+  action: BackupAction,
+): BackupRepository {
+  const Requested = all.filter((other) => other !== action)
+  return Requested.length > 0 ? { ...body, Requested } : body
+}
+
+function startTrial(subject: BackupSubject, run: NewRun): Change[] {
+  const body = withoutRequest(subject.body, 'verify')
+  const Folder = folderOf(body, body.Backups[0])
+  return putRepository(subject, {
+    ...body,
+    Run: { ...run, Action: 'verify', Folder, ...checksOf(subject) },
+  })
+}
+
+function startBackups(group: readonly BackupSubject[], start: RunStart): Change[] {
+  const { input, groups, runOf } = start
+  const { catalog, nowMs } = input
+  const { dumps, wakes } = planDumps(group, catalog, nowMs)
+  const hasSeveralNodes = new Set(group.map((it) => runOf(it).Node)).size > 1
+
+  const begin = (member: BackupSubject): BackupRepository => {
+    const { volume, folder: Folder } = member
+    const body = withoutRequest(member.body, 'backup')
+    const run = { ...runOf(member), Action: 'backup', Folder } as const
+    if (volume === null) {
+      const Run = { ...run, ...baseOf(member, start) }
+      return { ...body, StateDigest: stateDigestOf(catalog), Run }
+    }
+
+    const Dump = dumps.get(member)
+    if (body.DumpOf && Dump === undefined) {
+      return withResult({ ...member, body }, run, resultWithoutDump(member, catalog), nowMs)
+    }
+
+    const users = member.users.map(({ service }) => service)
+    const Run: BackupRun = {
+      ...run,
+      ...(users.length > 0 && { Images: imageSetOf(catalog, users) }),
+      ...(Dump && { Dump }),
+      ...limitOf(member, catalog),
+      ...(groups.isAtInstant(member) && {
+        ...sharingOf(member, run.ID, start),
+        ...(hasSeveralNodes && isUpgraded(catalog) && { Instant: {} }),
+        ...(nextBackupMs(member, nowMs) - nowMs <= maxKeptCopyMs && { KeepsCopy: true }),
+      }),
+    }
+    // Retention must spare the whole run.
+    const isRequested = groups.ofRun(member).some((it) => it.body.IsNextRequested)
+    return { ...body, ...(isRequested && { IsNextRequested: true }), Run }
+  }
+  return [...group.flatMap((it) => putRepository(it, begin(it))), ...wakes]
+}
+
+const limitOf = (
+  { volume }: BackupSubject,
+  catalog: CatalogReader,
+): Pick<BackupRun, 'WasBackedUp'> =>
+  volume && isKeptFolder(volume.name) && wasBackedUp(catalog, volume.id)
+    ? { WasBackedUp: true }
+    : {}
+
+const sharingOf = (
+  member: BackupSubject,
+  id: string,
+  start: RunStart,
+): Pick<BackupRun, 'Shared' | 'Base'> => ({
+  Shared: sharedRunOf(member, start.groups, id),
+  ...baseOf(member, start),
+})
+
+/** Whether nothing that is known puts a repository's backups in doubt. */
+const isSound = ({ Outcomes: { backup, verify }, Interruptions }: BackupRepository): boolean =>
+  (backup?.Error ?? verify?.Error ?? Interruptions?.backup) === undefined
+
+/** Returns the snapshot that counts as current if the data has not changed. */
+function baseOf(
+  { body, folder, target }: BackupSubject,
+  { input, subjects }: RunStart,
+): Pick<BackupRun, 'Base'> {
+  const { catalog, nowMs } = input
+  const [newest] = body.Backups
+  if (newest?.ConfirmedAtMs === undefined || folderOf(body, newest) !== folder) return {}
+
+  // The target may have got another address, and each backup of the state shows whether its disk is still there.
+  const changedAtMs = catalog.get(targetKind, target.Name)?.updatedAtMs ?? nowMs
+  const state = subjects.find((it) => it.target === target && it.volume === null)?.body ?? body
+  const lossesMs = state.Backups.flatMap(({ MissingSinceMs }) => MissingSinceMs ?? [])
+  const isRecent = newest.ConfirmedAtMs >= Math.max(changedAtMs, nowMs - dayMs, ...lossesMs)
+  const isTrusted = isSound(body) && isSound(state) && !body.RecoveredFolders
+  const isCurrent = isRecent && !isInFuture(newest.ConfirmedAtMs, nowMs) && isTrusted
+  return isCurrent && isUpgraded(catalog) ? { Base: newest.ID } : {}
 }
 
 /**
@@ -187,60 +293,50 @@ function isInTurn({ volume, body }: BackupSubject, { nowMs, recordOf }: BackupPl
 /** Starts the run that stores a subject's copy in a restore point. */
 function startCopyRun(
   subject: BackupSubject,
-  run: Pick<BackupRun, 'ID' | 'Node' | 'StartedAtMs'>,
   planned: RestorePointRun | undefined,
+  start: RunStart,
 ): Change[] {
   if (planned === undefined) return []
-  const Run: BackupRun = { ...run, ...planned, Action: 'backup', Folder: subject.folder }
-  return putRepository(subject, { ...subject.body, LastRestorePoint: planned.RestorePoint.ID, Run })
-}
-
-const isUser = (member: BackupSubject, { service }: VolumeUse): boolean =>
-  member.users.some((user) => user.service === service)
-
-/** The volumes of one target and home that a chain of services connects with `first`. */
-function groupOf(first: BackupSubject, subjects: readonly BackupSubject[]): BackupSubject[] {
-  const near = subjects.filter(
-    ({ target, volume }) => target === first.target && volume?.home === first.volume?.home,
-  )
-  const group = new Set([first])
-  // A set also iterates over what is added meanwhile.
-  for (const member of group) {
-    for (const other of near) if (other.users.some((user) => isUser(member, user))) group.add(other)
+  const { ID } = planned.RestorePoint
+  const Run: BackupRun = {
+    ...start.runOf(subject),
+    ...planned,
+    Action: 'backup',
+    Folder: subject.folder,
+    ...limitOf(subject, start.input.catalog),
+    ...(start.groups.isAtInstant(subject) && sharingOf(subject, ID, start)),
   }
-  return [...group]
+  return putRepository(subject, { ...subject.body, LastRestorePoint: ID, Run })
 }
 
 /**
  * Returns the subjects that are backed up together with `first`: its group, and the groups on other
- * targets for which one of the same volumes is due.
+ * targets for which the same data is due.
  */
 function groupOnAllTargets(
   first: BackupSubject,
   subjects: readonly BackupSubject[],
+  groupOf: (subject: BackupSubject) => BackupSubject[],
   nowMs: number,
 ): BackupSubject[] {
-  const group = new Set(groupOf(first, subjects))
+  const group = new Set(groupOf(first))
   const due = subjects.filter(
     ({ volume, body: { NextAtMs = Infinity, Requested } }) =>
       volume !== null && (NextAtMs <= nowMs + maxAdvanceMs || Requested?.includes('backup')),
   )
-  for (const { volume } of group) {
-    const others = due.filter((it) => it.volume?.id === volume?.id && !group.has(it))
-    for (const member of others.flatMap((it) => groupOf(it, subjects))) group.add(member)
+  for (const { body } of group) {
+    const others = due.filter((it) => it.body.Name === body.Name && !group.has(it))
+    for (const member of others.flatMap(groupOf)) group.add(member)
   }
   return [...group]
 }
 
-function checksOf({ users }: BackupSubject): Pick<BackupRun, 'Checks'> {
-  const labelled = decidingUsers(users).map((user) => ({
-    ...user,
-    ...backupSettingsOf(user.service.labels),
-  }))
-  const IsDump = labelled.some(isDumped)
-  const Checks = labelled.flatMap((it) =>
-    it.verify === null ? [] : checkOf(it, it.verify, IsDump),
-  )
+function checksOf({ users, dumper }: BackupSubject): Pick<BackupRun, 'Checks'> {
+  const checkers = dumper ? [dumper] : decidingUsers(users).filter((it) => !hasDump(it))
+  const Checks = checkers.flatMap((user) => {
+    const { verify } = backupSettingsOf(user.service.labels)
+    return verify === null ? [] : checkOf(user, verify, dumper !== undefined)
+  })
   return Checks.length > 0 ? { Checks } : {}
 }
 

@@ -1,11 +1,15 @@
-// Keeps the backup of the cluster's state at least as new as those of the volumes. Otherwise a
-// recovery would start a database with an earlier image or password than its data needs.
+// Keeps the backup of the cluster's state at least as new as those of the volumes. It names the backups of each
+// run, and an earlier one would start a database with an earlier image or password than its data needs.
 import { isInFuture } from '#mesh/base/clock.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { hash32 } from '#mesh/base/hash.ts'
+import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { BackupSubject } from '#model/backup/planning/coverage.ts'
+import type { BackupRepository } from '#model/backup/repository.ts'
+import { memoize, typedBody } from '#model/catalog-object.ts'
+import { volumesOf } from '#model/volumes/volume.ts'
 
-/** The kinds of the objects on which the content of a volume can depend. */
-const specKinds = ['service', 'secret', 'config']
+/** How long after a deploy, a removal or a failover the state is saved. The changes of that time share a backup. */
+const changeDelayMs = 30_000
 /** Longest time for which a backup of the state waits for that of a volume. */
 const maxWaitMs = 60_000
 
@@ -14,7 +18,7 @@ const isUploading = ({ volume, body: { Run } }: BackupSubject): boolean =>
 
 /**
  * Whether a due backup of the state waits for that of a volume, after which it would be repeated anyway.
- * It does not wait while the target has a volume's backup that is newer than the state.
+ * It does not wait while the target has a backup of an ended run that is newer than the state.
  *
  * @param starting - The volumes whose backups start in this pass.
  */
@@ -27,7 +31,16 @@ export function awaitsVolume(
   const savedAtMs = state.body.Backups[0]?.AtMs
   if (savedAtMs === undefined || isInFuture(savedAtMs, nowMs)) return false
   const volumes = subjects.filter(({ volume, target }) => volume && target === state.target)
-  if (volumes.some(({ body }) => (body.Backups[0]?.AtMs ?? 0) > savedAtMs)) return false
+  const open = new Set(
+    volumes.filter(isUploading).flatMap(({ body }) => body.Run?.Shared?.ID ?? []),
+  )
+  const isUnsaved = ({
+    body: {
+      Backups: [newest],
+    },
+  }: BackupSubject): boolean =>
+    newest !== undefined && newest.AtMs > savedAtMs && !open.has(newest.Run?.ID ?? '')
+  if (volumes.some(isUnsaved)) return false
 
   const hasJustStarted = (it: BackupSubject): boolean =>
     isUploading(it) && Math.abs(nowMs - (it.body.Run?.StartedAtMs ?? 0)) < maxWaitMs
@@ -35,26 +48,36 @@ export function awaitsVolume(
 }
 
 /**
- * Whether the state is to be backed up now. That is so after each backup of a volume, which the state then
- * lists. After a change it is so during that backup already, in case the cluster is lost right after it.
+ * Whether a volume's backup has just been reported. The state is then saved, so that it lists that.
  *
  * @param hasStored - Whether the home of a volume has just reported its backup.
  */
-export function isStateDue(
+export const isStateDue = (
   state: BackupSubject,
   subjects: readonly BackupSubject[],
-  { catalog, nowMs }: { readonly catalog: CatalogReader; readonly nowMs: number },
   hasStored: (subject: BackupSubject) => boolean,
-): boolean {
-  const running = subjects.filter((it) => it.target === state.target && isUploading(it))
-  if (running.some(hasStored)) return true
-  const { Run, Backups, Outcomes } = state.body
-  if (running.length === 0 || Run !== undefined || Outcomes.backup?.Result === 'failed') {
-    return false
-  }
-  const savedAtMs = Backups[0]?.AtMs ?? 0
-  // A time in the future comes from a wrong clock, and no backup would ever be newer.
-  return specKinds.some((kind) =>
-    catalog.list(kind).some(({ updatedAtMs }) => updatedAtMs > savedAtMs && updatedAtMs <= nowMs),
+): boolean => subjects.some((it) => it.target === state.target && isUploading(it) && hasStored(it))
+
+const specDigestOf = memoize((service: StoredObject) => ({
+  digest: hash32(JSON.stringify(typedBody('service', service).Spec)),
+}))
+
+/** Returns a digest of what a deploy, a removal or a failover changes. */
+export const stateDigestOf = (catalog: CatalogReader): number =>
+  hash32(
+    [
+      catalog.list('service').map((it) => specDigestOf(it).digest),
+      ['secret', 'config'].flatMap((kind) => catalog.list(kind).map(({ id }) => id)),
+      volumesOf(catalog).map(({ id, home, epoch }) => `${id} ${home} ${epoch}`),
+    ].join(),
   )
+
+/** Returns when the state is due because it has changed, or Infinity. After a failure, its retries decide. */
+export function changedStateDueMs(
+  { StateDigest, Run, Outcomes }: BackupRepository,
+  catalog: CatalogReader,
+  nowMs: number,
+): number {
+  const isIdle = Run === undefined && Outcomes.backup?.Result === 'succeeded'
+  return isIdle && StateDigest !== stateDigestOf(catalog) ? nowMs + changeDelayMs : Infinity
 }

@@ -7,7 +7,7 @@ import {
   nextBackupMs,
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
-import { includedMountsOf, isDumped } from '#model/backup/planning/included-mounts.ts'
+import { includedMountsOf } from '#model/backup/planning/included-mounts.ts'
 import {
   cleanupErrorOf,
   repositoriesOf,
@@ -96,7 +96,7 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
  * it has the environment of a service, which readers must not see.
  */
 function publicFields(repository: BackupRepository): Omit<BackupReport, 'Services' | 'Status'> {
-  const { Restore, Run = Restore, Labels: _, ...body } = repository
+  const { Restore, Run = Restore, Labels: _, Expired: _ids, ...body } = repository
   return { ...body, ...(Run && { Running: { ID: Run.ID, Action: Run.Action } }) }
 }
 
@@ -108,13 +108,12 @@ export function reportOf(
 ): BackupReport {
   const { volume, users, settings } = subject
   const home = nodeById(catalog, volume?.home ?? '')
-  const isDump = settings.dump !== null && (users.length === 0 || users.some(isDumped))
   const obstacle = obstacleOf(subject, catalog)
   return {
     ...publicFields(subject.body),
     ...(home && { Node: home.name }),
     Services: [...new Set(users.map(({ service }) => service.name))],
-    ...(volume && { Method: isDump ? 'dump' : settings.method }),
+    ...(volume && { Method: settings.dump === null ? settings.method : 'dump' }),
     ...statusOf(subject, catalog, nowMs),
     ...(obstacle && { Obstacle: obstacle }),
   }

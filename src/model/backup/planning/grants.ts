@@ -8,8 +8,8 @@ import { volumeById, volumesOf } from '../../volumes/volume.ts'
 import { accessKind, type RepositoryAccess } from '../access.ts'
 import { backupSubjectsOf } from './coverage.ts'
 import { foldersOf, repositoriesOf, repositoryId, stateRepositoryName } from '../repository.ts'
-import type { BackupRepository } from '../repository.ts'
-import { backupTargetByName, type BackupTarget } from '../target.ts'
+import { sourceVolumeIdOf, type BackupRepository } from '../repository.ts'
+import { backupTargetByName, hasGeneratedPassword, type BackupTarget } from '../target.ts'
 
 /** Computes a repository's password. Pure code has no hash function of its own. */
 export type DerivePassword = (targetPassword: string, repository: string) => string
@@ -20,10 +20,11 @@ export type DerivePassword = (targetPassword: string, repository: string) => str
  */
 export function accessTo(
   catalog: CatalogReader,
-  { Address, StoreNode, HostKeys, IsReadOnly, Secret, Password }: BackupTarget,
+  target: BackupTarget,
   Repository: string,
   derive: DerivePassword,
 ): RepositoryAccess {
+  const { Address, StoreNode, HostKeys, IsReadOnly, Secret, Password } = target
   const Credentials = Secret && dataByName(catalog, 'secret', Secret)?.body.Spec.Data
   return {
     Address,
@@ -32,6 +33,7 @@ export function accessTo(
     ...(IsReadOnly && { IsReadOnly }),
     Repository,
     Password: derive(Password, Repository),
+    ...(hasGeneratedPassword(target) && { IsPasswordRandom: true }),
     ...(Credentials && { Credentials }),
   }
 }
@@ -85,12 +87,12 @@ export function allowedUse(
   if (target === undefined) return null
 
   const running = repositoriesOf(catalog).find(
-    ({ Target, Volume, Mount, Run }) =>
-      Target === targetName &&
-      Run?.Node === node &&
-      Run.Folder === folder &&
-      Run.Pruning === undefined &&
-      (Mount?.Node ?? volumeById(catalog, Volume?.ID ?? '')?.home) === node,
+    (it) =>
+      it.Target === targetName &&
+      it.Run?.Node === node &&
+      it.Run.Folder === folder &&
+      it.Run.Pruning === undefined &&
+      (it.Mount?.Node ?? volumeById(catalog, sourceVolumeIdOf(it))?.home) === node,
   )
   if (running?.Run?.Action === 'backup' && !target.IsReadOnly) return { target, appendsTo: running }
 

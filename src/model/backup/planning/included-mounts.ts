@@ -11,10 +11,8 @@ import { servicesOf, servingOf, type ServiceView } from '../../service.ts'
 import { isGlobal } from '../../service-mode.ts'
 import { endedAtMs, hasRun, tasksOfService, type TaskView } from '../../task.ts'
 import {
-  classifyMounts,
   classifyTaskMounts,
   volumeNamePattern,
-  writesData,
   type ClassifiedMount,
 } from '../../volumes/mounts.ts'
 import { mountsOfSlots, type VolumeUse } from '../../volumes/users.ts'
@@ -25,7 +23,6 @@ import {
   type VolumeView,
 } from '../../volumes/volume.ts'
 import { pathInName, repositoriesOf, type BackupRepository, type NodeMount } from '../repository.ts'
-import { effectiveSpecOf } from '../../anonymous-volumes.ts'
 import { isDataPath, isSocket } from '../../data-paths.ts'
 
 /** One path or volume on one node. */
@@ -187,19 +184,4 @@ export function isInUse(
 ): boolean {
   const savedAtMs = backup?.Result === 'succeeded' ? backup.EndedAtMs : 0
   return usedAtMs > savedAtMs || Run !== undefined || (isIdle && NextAtMs !== undefined)
-}
-
-/**
- * Whether `mesh.backup.dump` is stored in place of a mount's files. If the service writes to a kept
- * volume that is not included, the dump belongs to that one, and its folders and included mounts keep
- * their files. Among folders, it belongs to those that are not included.
- */
-export function isDumped({ service, mount }: VolumeUse): boolean {
-  if (backupSettingsOf(service.labels).dump === null) return false
-  const takers = classifyMounts(effectiveSpecOf(service.body)).filter(
-    (it) => writesData(it) && !it.isExcluded && !isIncluded({ service, mount: it }),
-  )
-  const hasVolume = takers.some((it) => it.class === 'kept')
-  if (!isIncluded({ service, mount })) return !mount.isBind || !hasVolume
-  return !hasVolume && !(mount.class === 'kept' && takers.some((it) => it.class === 'bind'))
 }

@@ -1,6 +1,7 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describeFault, isFault, withRemedy } from '#mesh/base/mesh-error.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { RecordKey } from '#mesh/discovery/types.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { repositoriesOf, repositoryKind, runErrorOf, toRunError } from '#model/backup/repository.ts'
@@ -9,16 +10,20 @@ import type { RunRecord, RunResult, StoredSnapshot } from '#model/backup/run-rec
 import { toJson } from '#model/catalog-object.ts'
 import { toNodeError } from '#model/node-errors.ts'
 import { wordRemedy } from '#model/remedies.ts'
+import { volumeById } from '#model/volumes/volume.ts'
 import { Controller } from '#platform/runtime/controller.ts'
-import { removeTree } from '../../copy/programs.ts'
+import { untilAborted } from '#platform/runtime/deadline.ts'
+import { removeTrees } from '../../copy/commands.ts'
 import type { DataAccess } from '../../data/access.ts'
 import { interruption } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
+import { BackupCopies } from './backup-copies.ts'
 import { restoreMount } from './node-mounts.ts'
 import { pruneBackups } from './prune-backups.ts'
 import { isInterruption } from './repeat.ts'
 import {
   bindScratchRoot,
+  copyRoot,
   scratchRoot,
   type BackupContext,
   type RunDeps,
@@ -52,6 +57,7 @@ export class BackupRunner implements AsyncDisposable {
   readonly #deps: BackupRunnerDeps
   readonly #controller: Controller
   readonly #startedAtMs: number
+  readonly #copies: BackupCopies
   /** The steps that this daemon has begun and that the catalog still has, with the keys of their records. */
   readonly #runs = new Map<string, { abort: AbortController; keys: Set<RecordKey> }>()
   /**
@@ -63,7 +69,8 @@ export class BackupRunner implements AsyncDisposable {
   constructor(deps: BackupRunnerDeps) {
     this.#deps = deps
     this.#startedAtMs = deps.clock.nowMs()
-    this.#queues.set(volumeQueue, this.#cleanUp())
+    this.#copies = new BackupCopies(deps.clock)
+    this.#append(volumeQueue, () => this.#cleanUp())
     this.#controller = new Controller({ ...spec, pass: () => this.#reconcile() }, deps)
   }
 
@@ -90,6 +97,10 @@ export class BackupRunner implements AsyncDisposable {
       this.#runs.delete(id)
     }
     for (const [id, group] of wanted) if (!this.#runs.has(id)) this.#enqueue(id, group)
+
+    if (this.#copies.hasAbandoned && !this.#queues.has(volumeQueue)) {
+      this.#append(volumeQueue, () => this.#copies.removeAbandoned())
+    }
   }
 
   #enqueue(id: string, items: readonly RunItem[]): void {
@@ -102,12 +113,13 @@ export class BackupRunner implements AsyncDisposable {
       keys.add(key)
       this.#deps.node.publish(key, record && toJson(record))
     }
-    const perform = (): Promise<void> =>
-      this.#perform(items, abort.signal, report).catch((error: unknown) =>
-        this.#controller.report(error),
-      )
     const [first] = items as [RunItem]
-    const name = queueOf(first)
+    this.#append(queueOf(first), () => this.#perform(items, abort.signal, report))
+  }
+
+  #append(name: string, step: () => Promise<void>): void {
+    const perform = (): Promise<void> =>
+      step().catch((error: unknown) => this.#controller.report(error))
     const end = (this.#queues.get(name) ?? Promise.resolve()).then(perform).then(() => {
       if (this.#queues.get(name) === end) this.#queues.delete(name)
     })
@@ -119,8 +131,8 @@ export class BackupRunner implements AsyncDisposable {
     withdrawn: AbortSignal,
     report: (item: RunItem, record: RunRecord | null) => void,
   ): Promise<void> {
-    const { log, access, openFolder } = this.#deps
-    using admission = await access.read(items.flatMap(volumeReadBy))
+    const { log, access, openFolder, catalog } = this.#deps
+    using admission = await access.read(items.flatMap((it) => volumeReadBy(it, catalog())))
     const signal = AbortSignal.any([withdrawn, admission.signal])
     const scope = new AsyncDisposableStack()
     const context: BackupContext = {
@@ -133,6 +145,11 @@ export class BackupRunner implements AsyncDisposable {
           (Run.Pruning ? Run.Pruning.IsRepeated : Interruptions?.[Run.Action]),
       ),
       open: (item, folder = item.Run.Folder) => openFolder(item.Target, folder, signal),
+      copies: this.#copies,
+      awaitInstant: () => {
+        for (const item of items) report(item, { Result: 'copied' })
+        return this.#awaitInstant(items[0]?.Run.ID, signal)
+      },
       reportUploading: () => items.forEach((item) => report(item, { Result: 'uploading' })),
       requestStop: (held) => {
         for (const item of held) report(item, { Result: 'needs-stop' })
@@ -163,16 +180,29 @@ export class BackupRunner implements AsyncDisposable {
     }
   }
 
+  /** Waits until the catalog has the time of a run's `Instant`. It does not poll, because the nodes must start together. */
+  async #awaitInstant(id: string | undefined, signal: AbortSignal): Promise<void> {
+    const { node, catalog } = this.#deps
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const look = (): void => {
+      const runs = repositoriesOf(catalog()).map(({ Run }) => Run)
+      if (runs.some((run) => run?.ID === id && run?.Instant?.AtMs !== undefined)) resolve()
+    }
+    // The view has the change only after every listener has run.
+    const stopWatching = node.watchCatalog(() => setImmediate(look))
+    look()
+    await untilAborted(signal, () => promise).finally(stopWatching)
+  }
+
   async #cleanUp(): Promise<void> {
     const { engine, log } = this.#deps
     if (engine === null) return
     try {
       await engine.cleanUp()
       const dataRoot = await engine.volumes.dataRoot()
-      await removeTree(bindScratchRoot(dataRoot))
-      for (const entry of await readdir(join(dataRoot, 'volumes'), { withFileTypes: true })) {
-        if (entry.isDirectory()) await removeTree(scratchRoot(dataRoot, entry.name))
-      }
+      await removeTrees([bindScratchRoot(dataRoot)])
+      const names = await readdir(join(dataRoot, 'volumes'))
+      await removeTrees(names.flatMap((it) => [scratchRoot(dataRoot, it), copyRoot(dataRoot, it)]))
     } catch (err) {
       log.debug({ err }, 'cannot look for what an interrupted backup has left')
     }
@@ -180,9 +210,11 @@ export class BackupRunner implements AsyncDisposable {
 }
 
 /** Lists the volume whose data a step reads, if it reads any. */
-function volumeReadBy({ Run, Restore, Volume }: RunItem): string[] {
+function volumeReadBy(item: RunItem, catalog: CatalogReader): string[] {
+  const { Run, Restore, Volume, DumpOf } = item
   const isReading = Run.Action === 'backup' && !Run.Pruning && Restore === undefined
-  return isReading && Volume ? [Volume.Name] : []
+  const name = DumpOf ? volumeById(catalog, DumpOf.VolumeID)?.name : Volume?.Name
+  return isReading && name !== undefined ? [name] : []
 }
 
 /** Returns the name of the queue in which a step waits for its turn. */

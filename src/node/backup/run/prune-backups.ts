@@ -3,8 +3,14 @@ import { isFault } from '#mesh/base/mesh-error.ts'
 import { imagesFolder } from '#model/backup/image-snapshots.ts'
 import { blobsOf } from '#model/images/image.ts'
 import { neededImagesOf } from '#model/images/retention.ts'
-import { foldersOf, toRunError } from '#model/backup/repository.ts'
-import { planPruning, type TargetSnapshot } from '#model/backup/retention.ts'
+import { folderOf, foldersOf, toRunError } from '#model/backup/repository.ts'
+import { completenessOn } from '#model/backup/complete-runs.ts'
+import {
+  isSnapshotOfRun,
+  planPruning,
+  wasPrunedToday,
+  type TargetSnapshot,
+} from '#model/backup/retention.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { dataRemedies } from '#model/remedies.ts'
@@ -32,7 +38,9 @@ export async function pruneBackups(
     const attempt = async (isRepeat: boolean): Promise<void> => {
       const errors = new Map<string, unknown>()
       const Pruning = { ...item.Run.Pruning, IsRepeated: isRepeat || context.isResumed }
-      results.set(item, await prune({ ...item, Run: { ...item.Run, Pruning } }, context, errors))
+      const step = { ...item, Run: { ...item.Run, Pruning } }
+      const isDone = await confirmNewest(item, context)
+      results.set(item, isDone ? { Result: 'succeeded' } : await prune(step, context, errors))
       for (const error of errors.values()) if (isInterruption(error)) throw error
     }
     await repeatInterrupted(context, attempt, { patienceMs }).catch((error: unknown) => {
@@ -40,11 +48,34 @@ export async function pruneBackups(
     })
 
     const result = results.get(item)
+    if (result?.Result === 'succeeded' && isKeyDue(item)) await context.open(item).ensureFastKey()
     if (item.Volume === undefined && result?.Result === 'succeeded') {
       results.set(item, await withImages(item, result, context))
     }
   }
   return results
+}
+
+/** Whether to look for a folder's fast key, which an earlier release or a failure may have left out. Once a day suffices. */
+const isKeyDue = ({ Run, PrunedAtMs }: RunItem): boolean =>
+  !Run.Pruning?.IsReadOnly && !wasPrunedToday(PrunedAtMs, Run.StartedAtMs)
+
+/**
+ * Performs a step that only confirms a backup, if the target has that and its predecessor. A day of frequent
+ * backups leaves hundreds of snapshots, and a listing reads each. Returns false if a listing has to tell more.
+ */
+async function confirmNewest(item: RunItem, context: BackupContext): Promise<boolean> {
+  const { Run, Backups, RecoveredFolders } = item
+  const hasDoubts = RecoveredFolders || Backups.some((it) => it.MissingSinceMs !== undefined)
+  if (!Run.Pruning?.IsReadOnly || Run.Pruning.Error !== undefined || hasDoubts) return false
+
+  const ids = Backups.slice(0, 2).flatMap((it) => (folderOf(item, it) === Run.Folder ? it.ID : []))
+  const snapshots = await context
+    .open(item)
+    .snapshots({ id: ids })
+    .catch(() => [])
+  const found = ids.map((id) => snapshots.find((it) => it.id.startsWith(id)))
+  return isSnapshotOfRun(found[0], Run) && !found.includes(undefined)
 }
 
 /** Saves the pushed images beside a new backup of the state. If that fails, the backup stays, and the run fails. */
@@ -114,7 +145,8 @@ async function prune(
   const Backups = item.Backups.filter(
     ({ ID, Folder = item.Name }) => !errors.has(Folder) && !reasons.has(ID),
   )
-  const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId)
+  const isComplete = completenessOn(context.catalog(), item.Target)
+  const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId, isComplete)
   const Found = errors.size === 0 ? plan.found : undefined
   const removed: string[] = []
   // The volumes of a task are restored together, so their last common run outlasts its retention.
@@ -154,11 +186,14 @@ async function prune(
   }
 
   // A backup in a folder that could not be read keeps its state.
-  const missing = item.Backups.filter((it) =>
-    Backups.includes(it)
-      ? plan.missing.includes(it.ID)
-      : reasons.has(it.ID) || it.MissingSinceMs !== undefined,
-  ).slice(0, maxMissingBackups)
+  const oneForEachId = [...new Map(item.Backups.map((it) => [it.ID, it])).values()]
+  const missing = oneForEachId
+    .filter((it) =>
+      Backups.includes(it)
+        ? plan.missing.includes(it.ID)
+        : reasons.has(it.ID) || it.MissingSinceMs !== undefined,
+    )
+    .slice(0, maxMissingBackups)
   const Missing = missing.map(({ ID }) => ID)
   const result = { Result: 'succeeded', Removed, Missing, ...(Found && { Found }) } as const
 

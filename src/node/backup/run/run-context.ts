@@ -12,10 +12,12 @@ import { advise, dataRemedies, type Remedy } from '#model/remedies.ts'
 import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { removeTree, usableBytes } from '../../copy/programs.ts'
+import { isHostFolder, type Place } from '../../data/place.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
 import type { ImageBackup } from '../image-backups.ts'
 import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
+import type { BackupCopies } from './backup-copies.ts'
 import type { VolumeEngine } from './volume-engine.ts'
 
 /** A repository that takes part in a backup run, with that run. */
@@ -65,6 +67,9 @@ export interface BackupContext extends RunDeps {
   readonly open: (item: RunItem, folder?: string) => Restic
   /** Asks the leader to keep the tasks of these volumes stopped until disposal. */
   readonly requestStop: (items: readonly RunItem[]) => Disposable
+  readonly copies: BackupCopies
+  /** Tells the leader that this node can finish its copies. Resolves once all nodes of the run can. */
+  readonly awaitInstant: () => Promise<void>
   /** Tells the leader that the run pauses no more tasks, so that other replicas may have theirs. */
   readonly reportUploading: () => void
 }
@@ -105,6 +110,14 @@ export const scratchRoot = (dataRoot: string, source: string): string =>
   source.startsWith('/')
     ? join(bindScratchRoot(dataRoot), createHash('sha256').update(source).digest('hex'))
     : join(volumePaths(dataRoot, source).directory, 'backup')
+
+/** The folder of a volume's copy, which may outlast its run. */
+export const copyRoot = (dataRoot: string, source: string): string =>
+  `${scratchRoot(dataRoot, source)}-copy`
+
+/** Returns a folder on the disk that takes a place's copy or dump. */
+export const diskOf = async (place: Place, context: BackupContext): Promise<string> =>
+  isHostFolder(place) ? requireEngine(context).volumes.dataRoot() : place.paths.directory
 
 /** Creates an empty folder on the disk of a volume. It is removed at the end of the run. */
 export async function createScratch(

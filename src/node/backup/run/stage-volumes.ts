@@ -2,6 +2,7 @@
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
+import { sourceVolumeIdOf } from '#model/backup/repository.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
@@ -9,30 +10,32 @@ import { tasksOfNode, type TaskView } from '#model/task.ts'
 import { maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
-import { watchClock } from '../../copy/changed-files.ts'
 import { literalPattern, sizeExclusions } from '../../copy/exclusions.ts'
 import { diskUsage, queryTree } from '../../copy/programs.ts'
-import {
-  catchUp,
-  findStaleCopies,
-  finishCopies,
-  neededBytesOf,
-} from '../../data/consistent-copy.ts'
-import type { CopyContext, Quieting } from '../../data/consistent-copy.ts'
-import { FolderCopy } from '../../data/folder-copy.ts'
+import type { Quieting } from '../../data/consistent-copy.ts'
 import { whilePaused, writersOf, type QuietStep } from '../../data/pause.ts'
 import {
   isHostFolder,
   openMountPlace,
   openPlace,
   requireTaskView,
+  usersOfPlaces,
   type Place,
 } from '../../data/place.ts'
-import { findSavedData } from '../../data/saved-copies.ts'
+import { findSavedCopy, findSavedData, readBaseline } from '../../data/saved-copies.ts'
 import { isRealFolder } from '../../volumes/volume-files.ts'
 import { backupFault, interruption } from '../restic-errors.ts'
+import { BackupCopy } from './backup-copies.ts'
 import { writeDump } from './dump.ts'
-import { createScratch, poll, stepDeadline, requireEngine, requireSpace } from './run-context.ts'
+import { makeCopies } from './make-copies.ts'
+import {
+  copyRoot,
+  diskOf,
+  createScratch,
+  poll,
+  stepDeadline,
+  requireEngine,
+} from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** What restic reads: the entry `name` of the folder `parent`. */
@@ -40,11 +43,14 @@ export interface StagedData {
   readonly parent: string
   /** The name of the entry: `_data` or `dump`. The live folder of a bind mount has its own name. */
   readonly name: string
-  /**
-   * Set if restic reads the volume's own files and not a copy. In a copy, times and inodes do not
-   * show what has changed.
-   */
+  /** Set if restic reads the volume's own files and not a copy. */
   readonly isLive?: true
+  /** The copy is that of an earlier run, brought up to date. So its times and inodes show what has changed. */
+  readonly isBuiltOn?: boolean
+  /** The `TreeScan.digest` of the data, if that was at rest. If each target has it, there may be no files. */
+  readonly digest?: string | undefined
+  /** The names of the containers that could write during the copy. */
+  readonly unpaused?: readonly string[]
   /** restic's patterns for the excluded parts of live files. */
   readonly excludes?: readonly string[]
   /** When a dump began. It may lack what was written since. */
@@ -55,6 +61,8 @@ interface VolumeSource {
   readonly item: RunItem
   readonly volume: VolumeView
   readonly place: Place
+  /** The digest of the data that each target of the run has already, if they agree. */
+  readonly storedDigest: string | undefined
 }
 
 const maxStartWaitMs = 120_000
@@ -64,35 +72,43 @@ const maxStopWaitMs = 600_000
  * Stages the volumes of a run. Those that need a copy get it at one instant. A volume fails alone,
  * unless that copy fails.
  *
- * @returns For each item, its data or the error.
+ * @param items - Each volume is staged once, for all its targets.
+ * @returns By the name of each repository, its data or the error.
  */
 export async function stageVolumes(
   items: readonly RunItem[],
   context: BackupContext,
-): Promise<Map<RunItem, StagedData | Error>> {
-  const staged = new Map<RunItem, StagedData | Error>()
+): Promise<Map<string, StagedData | Error>> {
+  const staged = new Map<string, StagedData | Error>()
   const toCopy: VolumeSource[] = []
-  for (const item of items) {
+  for (const [name, ofVolume] of Map.groupBy(items, ({ Name }) => Name)) {
+    const [digest, ...others] = new Set(ofVolume.map((it) => context.copies.digestOfBase(it)))
+    const storedDigest = others.length === 0 ? digest : undefined
     try {
-      const source = await findSource(item, context)
+      const source = { ...(await findSource(ofVolume[0] as RunItem, context)), storedDigest }
       const data = await stageAlone(source, context)
       if (data === null) toCopy.push(source)
-      else staged.set(item, data)
+      else staged.set(name, data)
     } catch (error) {
-      staged.set(item, error as Error)
+      staged.set(name, error as Error)
     }
   }
+
   try {
-    const copies = await stageCopies(toCopy, quietingOf(toCopy, context), context)
-    for (const [item, data] of copies) staged.set(item, data)
+    const isKept = (source: VolumeSource): boolean =>
+      items.some(({ Name, Run }) => Name === source.item.Name && Run.KeepsCopy)
+    for (const [name, data] of await stageCopies(toCopy, isKept, context)) staged.set(name, data)
   } catch (error) {
-    for (const { item } of toCopy) staged.set(item, error as Error)
+    for (const { item } of toCopy) staged.set(item.Name, error as Error)
   }
   return staged
 }
 
 /** Finds the files to back up, and checks that they are the current data. */
-async function findSource(item: RunItem, context: BackupContext): Promise<VolumeSource> {
+async function findSource(
+  item: RunItem,
+  context: BackupContext,
+): Promise<Omit<VolumeSource, 'storedDigest'>> {
   const { volumes } = requireEngine(context)
   if (item.Mount !== undefined) {
     const place = await openMountPlace(volumes, item.Mount.Source)
@@ -100,21 +116,21 @@ async function findSource(item: RunItem, context: BackupContext): Promise<Volume
     return { item, volume: volumeOfMount(item.Mount), place }
   }
 
-  const volume = volumeById(context.catalog(), item.Volume?.ID ?? '')
+  const volume = volumeById(context.catalog(), sourceVolumeIdOf(item))
   if (volume?.home !== context.self) throw backupFault('this node is not the home of the volume')
   // A daemon that has restarted in a rollback may begin a backup before it goes on with that.
   if (volume.body.HeldForRollback) throw interruption('a rollback is replacing the data')
 
   const source = { item, volume, place: await openPlace(volumes, volume) }
-  if (isHostFolder(source.place) && item.Run.Dump === undefined) {
+  if (isHostFolder(source.place) && item.Run.Dump === undefined && !item.Run.WasBackedUp) {
     await requireWantedSize(source, context)
   }
   return source
 }
 
-/** Refuses to upload a large folder, such as a media library, unless a label asks for that. */
+/** Refuses the first upload of a large folder, such as a media library, unless a label asks for that. */
 async function requireWantedSize(
-  { item, volume, place: { realPath, excluded } }: VolumeSource,
+  { item, volume, place: { realPath, excluded } }: Omit<VolumeSource, 'storedDigest'>,
   { signal }: BackupContext,
 ): Promise<void> {
   if (backupSettingsOf(item.Labels ?? {}).include === 'all') return
@@ -155,7 +171,7 @@ async function stageAlone(
   const { item, volume, place } = source
   if (item.Run.RestorePoint) return stageRestorePoint(source, item.Run.RestorePoint.ID, context)
   if (item.Run.Dump !== undefined) {
-    const directory = await diskOf(source, context)
+    const directory = await diskOf(place, context)
     return {
       name: 'dump',
       ...(await writeDump({ item, volume, directory }, item.Run.Dump, context)),
@@ -172,12 +188,6 @@ async function stageAlone(
   if (isInTop) return stageLive(source, top)
   return wantsLive && isHostFolder(source.place) ? stageLive(source, place.realPath) : null
 }
-
-/** Returns a folder on the disk that takes a volume's copy or dump. */
-const diskOf = async (source: VolumeSource, context: BackupContext): Promise<string> =>
-  isHostFolder(source.place)
-    ? requireEngine(context).volumes.dataRoot()
-    : source.place.paths.directory
 
 /** Lets restic read a folder itself. As in a copy, an excluded folder is stored without its content. */
 async function stageLive({ volume }: VolumeSource, folder: string): Promise<StagedData> {
@@ -206,6 +216,12 @@ async function stageRestorePoint(
   }
 
   const path = await requireData()
+  const saved = await findSavedCopy(source.place.paths, id)
+  const { digest } = (saved && (await readBaseline(saved, context.clock.nowMs()))) ?? {}
+  if (digest !== undefined && digest === source.storedDigest) {
+    return { parent: '', name: '_data', digest }
+  }
+
   const place = {
     ...source.place,
     path,
@@ -219,10 +235,9 @@ async function stageRestorePoint(
     isForAll: false,
   }
   try {
-    const [[, staged]] = (await stageCopies([{ ...source, place }], atRest, context)) as [
-      [RunItem, StagedData],
-    ]
-    return staged
+    const parent = await createScratch(context, source.volume.name, 'staged')
+    await makeCopies([new BackupCopy(place, parent, '')], atRest, context)
+    return { parent, name: '_data', digest }
   } finally {
     await requireData()
   }
@@ -240,7 +255,8 @@ function quietingOf(sources: readonly VolumeSource[], context: BackupContext): Q
     throw backupFault('the method stop needs a kept volume', dataRemedies.pauseOrDump)
   }
   return {
-    isForAll: true,
+    // A node cannot tell whether the data on another has changed, and their pauses must overlap.
+    isForAll: isStopping || sources.some(({ item }) => item.Run.Instant || !item.Run.Shared),
     whileQuiet: (places, step) =>
       isStopping
         ? whileStopped(sources, step, context)
@@ -248,32 +264,71 @@ function quietingOf(sources: readonly VolumeSource[], context: BackupContext): Q
   }
 }
 
-/** Copies the sources into their scratch folders, as they are at one instant. */
+/**
+ * Copies the sources as they are at one instant, and returns their data by the names of their repositories.
+ *
+ * @param isKept - Whether the next run is to build on a source's copy.
+ */
 async function stageCopies(
   sources: readonly VolumeSource[],
-  quieting: Quieting,
+  isKept: (source: VolumeSource) => boolean,
   context: BackupContext,
-): Promise<[RunItem, StagedData][]> {
-  const [first] = sources
-  if (first === undefined) return []
+): Promise<[string, StagedData][]> {
+  if (sources.length === 0) return []
+  const instant = sources[0]?.item.Run.Instant
+  if (instant?.AtMs !== undefined) {
+    throw interruption('the other nodes of the run have made their copies')
+  }
+  const quieting = quietingOf(sources, context)
 
-  const staged: [RunItem, StagedData][] = []
-  const copies = []
-  for (const { item, volume, place } of sources) {
-    const parent = await createScratch(context, volume.name, 'staged')
-    staged.push([item, { parent, name: '_data' }])
-    copies.push(new FolderCopy(place, join(parent, '_data')))
+  const dataRoot = await requireEngine(context).volumes.dataRoot()
+  const copies = new Map<BackupCopy, VolumeSource>()
+  const wanted = new Set<BackupCopy>()
+  context.scope.defer(() => context.copies.release([...copies.keys()], (it) => wanted.has(it)))
+  for (const source of sources) {
+    const { place, volume, storedDigest } = source
+    const copy = new BackupCopy(
+      place,
+      copyRoot(dataRoot, volume.name),
+      `${volume.id} ${volume.epoch}`,
+    )
+    copies.set(copy, source)
+    await context.copies.resume(copy, storedDigest)
   }
 
-  using clockWatch = watchClock(context.clock)
-  const copying: CopyContext = { ...context, clockWatch }
-  const stale = await findStaleCopies(copies, copying)
-  const bytes = stale.reduce((sum, it) => sum + neededBytesOf(it), 0)
-  await requireSpace(await diskOf(first, context), bytes, 'the copy', dataRemedies.freeSpaceOrDump)
+  const unpaused = await findUnpausedWriters(sources, context)
+  await makeCopies([...copies.keys()], quieting, context, instant && context.awaitInstant)
+  for (const [copy, source] of copies) if (isKept(source)) wanted.add(copy)
 
-  await catchUp(stale, copying)
-  await finishCopies(copies, quieting, copying)
-  return staged
+  return [...copies].map(([{ root, isBuiltOn, baseline }, source]) => [
+    source.item.Name,
+    {
+      parent: root,
+      name: '_data',
+      isBuiltOn,
+      digest: baseline?.digest,
+      unpaused: unpaused.get(source) ?? [],
+    },
+  ])
+}
+
+/** Names the containers that write to each source and are no tasks of this node, such as those of Compose. */
+async function findUnpausedWriters(
+  sources: readonly VolumeSource[],
+  context: BackupContext,
+): Promise<Map<VolumeSource, string[]>> {
+  const namesFor = async (some: readonly VolumeSource[]): Promise<string[]> => {
+    const users = await usersOfPlaces(
+      requireEngine(context).volumes,
+      some.map(({ place }) => place),
+    )
+    return users.flatMap(({ name, isWriter, isOwnTask }) => (isWriter && !isOwnTask ? name : []))
+  }
+
+  const found = new Map<VolumeSource, string[]>()
+  if ((await namesFor(sources)).length === 0) return found
+  for (const source of sources) found.set(source, await namesFor([source]))
+  return found
 }
 
 async function whileStopped(

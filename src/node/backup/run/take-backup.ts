@@ -1,6 +1,11 @@
 // The first step of a backup: stores one snapshot for each repository of a run.
+import { isFault } from '#mesh/base/mesh-error.ts'
 import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
-import type { RunResult, StoredSnapshot } from '#model/backup/run-record.ts'
+import {
+  maxUnpausedWriters,
+  type RunResult,
+  type StoredSnapshot,
+} from '#model/backup/run-record.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { toNodeError } from '#model/node-errors.ts'
 import { toRunError } from '#model/backup/repository.ts'
@@ -32,7 +37,10 @@ export async function takeBackups(
   const prepare = async (ofTarget: readonly RunItem[]): Promise<void> => {
     const attempt = async (): Promise<void> => {
       const all = ofTarget.map((item) => [item, context.open(item)] as const)
-      for (const [, restic] of all) await restic.prepare()
+      // A repository with a `Base` has worked within a day, and only an earlier attempt can have left a lock.
+      for (const [{ Run }, restic] of all) {
+        if (Run.Base === undefined || context.isResumed) await restic.prepare()
+      }
       for (const [item, restic] of all) opened.set(item, restic)
     }
     try {
@@ -45,8 +53,7 @@ export async function takeBackups(
   await Promise.all(targets.map(prepare))
 
   const ready = items.filter((item) => opened.has(item) && item.Volume !== undefined)
-  const byVolume = new Map(ready.map((item) => [item.Volume?.ID, item]))
-  const staged = await stageVolumes([...byVolume.values()], context)
+  const staged = await stageVolumes(ready, context)
   if (staged.size > 0) context.reportUploading()
   // One time for all, so that `--at` selects the backups that were copied together.
   const starts = [...staged.values()].flatMap((it) =>
@@ -58,7 +65,7 @@ export async function takeBackups(
     for (const item of ofTarget) {
       const restic = opened.get(item)
       if (restic === undefined) return
-      const data = staged.get(byVolume.get(item.Volume?.ID) ?? item)
+      const data = staged.get(item.Name)
       const explain = (error: unknown) => explainUpload(item, restic, error)
       if (data instanceof Error) results.set(item, data)
       else results.set(item, await store(item, restic, data, timeMs, context).catch(explain))
@@ -88,7 +95,7 @@ async function explainUpload(item: RunItem, restic: Restic, error: unknown): Pro
 }
 
 /**
- * Uploads one snapshot, and repeats that after an interruption.
+ * Uploads one snapshot unless the target has that data, and repeats that after an interruption.
  *
  * @param data - Absent for the cluster's state.
  */
@@ -102,6 +109,11 @@ async function store(
   const { state } = context
   const tags = [clusterTag(context.clusterId), runTag(item.Run.ID)]
 
+  const { Base } = item.Run
+  if (Base && data?.digest !== undefined && data.digest === context.copies.digestOfBase(item)) {
+    return { Result: 'stored', ID: Base, AtMs: timeMs }
+  }
+
   let maxDoneBytes = 0
   const attempt = async (isRepeat: boolean): Promise<ResticSummary> => {
     if (isRepeat) await restic.prepare()
@@ -112,7 +124,7 @@ async function store(
       paths: [data.name],
       excludes: data.excludes ?? [],
       timeMs,
-      isForced: data.isLive !== true,
+      isForced: !data.isLive && !data.isBuiltOn,
       tags: [...tags, ...(await contentTags(data, context))],
       onProgress: (doneBytes) => (maxDoneBytes = Math.max(maxDoneBytes, doneBytes)),
     })
@@ -121,11 +133,22 @@ async function store(
   const progress = (): number => maxDoneBytes
   const { id, bytes, error } = await repeatInterrupted(
     context,
-    (isRepeat) => attempt(isRepeat).catch((cause) => Promise.reject(outageAsInterruption(cause))),
+    (isRepeat) =>
+      attempt(isRepeat)
+        .catch((cause) =>
+          isFault(cause, 'backup/no-repository') ? attempt(true) : Promise.reject(cause),
+        )
+        .catch((cause) => Promise.reject(outageAsInterruption(cause))),
     { progress },
   )
   const stored = { ID: id.slice(0, 8), AtMs: timeMs, Bytes: bytes }
-  return { Result: 'stored', ...stored, ...(error !== undefined && { Error: error }) }
+  if (error !== undefined) return { Result: 'stored', ...stored, Error: error }
+
+  if (data !== undefined) context.copies.noteUpload(item, stored.ID, data.digest)
+  const UnpausedWriters = (data?.unpaused ?? [])
+    .slice(0, maxUnpausedWriters)
+    .map((name) => name.replaceAll(/[^\w.-]/g, '_').slice(0, 100) || 'unnamed')
+  return { Result: 'stored', ...stored, ...(UnpausedWriters.length > 0 && { UnpausedWriters }) }
 }
 
 /**

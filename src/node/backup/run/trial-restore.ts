@@ -89,7 +89,9 @@ async function restore(
     return []
   }
 
-  const scratch = await createScratch(context, item.Mount?.Source ?? item.Volume.Name, 'restored')
+  const source = item.DumpOf && volumeById(context.catalog(), item.DumpOf.VolumeID)?.name
+  const name = item.Mount?.Source ?? source ?? item.Volume.Name
+  const scratch = await createScratch(context, name, 'restored')
   const entry = await restoreForTrial(restic, {
     snapshot: backup.ID,
     folder: scratch,

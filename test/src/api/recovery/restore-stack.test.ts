@@ -132,6 +132,53 @@ test('the plan says how far apart the backups are, and what it leaves alone', as
   )
 })
 
+const inRun = (digit: string, AtMs = 0) => ({
+  ID: digit.repeat(8),
+  AtMs,
+  Run: { ID: `${AtMs}`, Size: 2 },
+})
+
+test('a restore takes the newest complete run, also with an unchanged volume and after a recovery', async () => {
+  await using cluster = await startStack()
+  const { mesh } = cluster.api
+  const [first, second, cut, unsaved] = [30, 5, 2, 1].map((hours) => snapshotOf('0', hours).timeMs)
+  const lists = {
+    files: [inRun('a', second), inRun('a', first)],
+    rows: [inRun('e', cut), inRun('d', second), inRun('c', first)],
+  }
+  for (const it of repositoriesOf(mesh.view().catalog)) {
+    const Backups = lists[it.Volume?.Name as keyof typeof lists]
+    mesh.apply([
+      updateRepository(mesh.view().catalog, { ...it, Backups, RecoveredFolders: [it.Name] }),
+    ])
+    const snapshots = [...Backups.toReversed(), inRun('f', unsaved)].map(({ ID, AtMs }) => ({
+      ...snapshotOf(ID.slice(0, 1), 0),
+      timeMs: AtMs,
+    }))
+    cluster.targets.set(`s3:host/offsite/${it.Name}`, snapshots)
+  }
+
+  const newest = await cluster.restore()
+  assert.deepEqual(newest.snapshots, ['aaaaaaaa', 'dddddddd'])
+  assert.match(newest.out + newest.err, /rows has a newer backup .* not complete; .*--at ffffffff/)
+  assert.doesNotMatch(newest.out, /apart/)
+  assert.deepEqual((await cluster.restore(['--at', '90m'])).snapshots, ['aaaaaaaa', 'dddddddd'])
+  assert.deepEqual((await cluster.restore(['--at', '6h'])).snapshots, ['aaaaaaaa', 'cccccccc'])
+})
+
+test("a volume's name selects the dump beside it, and a restore still takes the files", async () => {
+  await using cluster = await startStack()
+  const dump = { ...snapshotOf('e', 1, 'dump'), content: Buffer.from('insert') }
+  const DumpOf = { Service: 'app_db', VolumeID: 'other' }
+  cluster.addBackups('offsite', 'app_db.dump', [dump], { DumpOf })
+  for (const name of ['rows', 'app_db.dump']) {
+    const { code, err } = await cluster.meshctl('backup', 'dump', name)
+    assert.deepEqual([code, /warning/.test(err)], [0, false], err)
+  }
+  assert.equal((await cluster.meshctl('backup', 'dump', 'files')).code, 3)
+  assert.deepEqual((await cluster.restore()).snapshots, ['bbbbbbbb', 'dddddddd'])
+})
+
 test('the restore of one volume names the others, and a volume hides a stack of its name', async () => {
   await using cluster = await startStack()
   const plan = (name: string) => cluster.meshctl('volume', 'restore', name)

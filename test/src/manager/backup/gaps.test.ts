@@ -80,33 +80,6 @@ describe('a writable mount without a backup', () => {
     cluster.putService('db', ['data'], { 'mesh.volume.cache': '/data/base' })
     assert.deepEqual(gapsOf(cluster), [])
   })
-
-  test("is one whose files another service's dump replaces", () => {
-    const cluster = started(['data'], { 'mesh.backup.dump': 'x' })
-    const gapsWith = (mount: string, labels = {}) => {
-      cluster.putService('web', [mount], labels)
-      return skippedMountsOf(cluster.catalog).map(({ Service, Reason }) => `${Service}: ${Reason}`)
-    }
-    const gap = 'web: the mesh.backup.dump of service db is stored in place of its files'
-    assert.deepEqual(gapsWith('data'), [gap])
-    assert.deepEqual(gapsWith('data', { 'mesh.backup.dump': 'y' }), [gap])
-    assert.deepEqual(gapsWith('data', { 'mesh.backup.dump': 'x' }), [])
-    assert.deepEqual(gapsWith('data:ro'), [])
-  })
-
-  for (const listed of ['//srv', 'all']) {
-    test(`keeps its files beside a dump if it is included by ${listed}`, () => {
-      const cluster = started(['data', '/srv'], {
-        'mesh.backup.include': listed,
-        'mesh.backup.dump': 'x',
-      })
-      assert.deepEqual(gapsOf(cluster), [])
-      assert.deepEqual(
-        [cluster.report('data').Method, cluster.report('/srv@n2').Method],
-        ['dump', 'pause'],
-      )
-    })
-  }
 })
 
 describe('an included mount', () => {

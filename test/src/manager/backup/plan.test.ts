@@ -584,16 +584,6 @@ describe('what is backed up', () => {
     assert.equal(cluster.report('data').Status, 'ok')
   })
 
-  test('lists the volumes of a service that has several and only one dump', () => {
-    const cluster = backedUp()
-    const skipped = (volumes: string[]): string[] => {
-      cluster.putService('db', volumes, { 'mesh.backup.dump': 'pg_dumpall' })
-      return skippedMountsOf(cluster.catalog).map(({ Mount }) => Mount)
-    }
-    assert.deepEqual(skipped(['data']), [])
-    assert.deepEqual(skipped(['data', 'uploads']), ['data', 'uploads'])
-  })
-
   test('keeps the backups of a removed volume apart from those of its namesake', () => {
     const cluster = backedUp()
     cluster.remove('volume', 'data')

@@ -39,6 +39,7 @@ async function run(faults: Record<string, FaultCode>, isStale = false, reason = 
     }
     const snapshot = { id: ids[folder], timeMs: 0, tags: ['cluster=us', 'run=now'] }
     return {
+      ensureFastKey: async () => {},
       prepare: async () => {
         if (isStale) delete faults[`forget ${folder}`]
       },
