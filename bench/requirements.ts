@@ -102,6 +102,8 @@ const needs = {
   pause: [...engines, ...registry, 'initdb', 'pgbench', 'rsync'],
   volume: [...engines, ...registry, 'tc', 'initdb', 'pgbench', 'rsync'],
   backup: [...engines, 'restic', 'rclone', 'openssl', 'micromamba'],
+  'backup-cost': [...engines, 'restic', 'rclone', 'rsync'],
+  standby: [...engines, 'initdb', 'restic', 'rclone', 'rsync'],
   commands: [...engines, ...history, 'restic', 'rclone', 'rsync'],
   flood: ['gunicorn'],
   wake: engines,

@@ -34,6 +34,7 @@ import { measureCrowdSec } from './traffic/measure-crowdsec.ts'
 import { measureIngressFootprint } from './traffic/measure-ingress-footprint.ts'
 import { measureTraffic } from './traffic/measure-traffic.ts'
 import { measureRestorePoint } from './restore-point.ts'
+import { measureBackupCost, measureStandby } from './backup-cost.ts'
 import { measureStackCost } from './stack-cost.ts'
 import { measureVolume } from './volume.ts'
 import { measureWake } from './wake.ts'
@@ -87,6 +88,8 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   pause: (options) => measurePause({ rounds: 3, megabytes: 1000, ...options }),
   volume: (options) => measureVolume({ rounds: 1, megabytes: 1000, ...options }),
   backup: (options) => measureBackup({ rounds: 3, megabytes: 1000, ...options }),
+  'backup-cost': (options) => measureBackupCost({ rounds: 3, ...options }),
+  standby: (options) => measureStandby({ rounds: 3, megabytes: 1000, seconds: 300, ...options }),
   commands: (options) => measureCommands({ rounds: 5, services: 20, megabytes: 500, ...options }),
   flood: (options) => measureFlood({ seconds: 30, ...options }),
   wake: (options) => measureWake({ rounds: 7, ...options }),

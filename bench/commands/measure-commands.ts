@@ -241,13 +241,15 @@ async function* measureVolume(setup: Setup, kind: 'large' | 'small'): AsyncItera
     {
       verb: 'backup',
       large: 2,
+      small: 2.5,
       ourLine: `backup run ${kind}`,
       peer: 'restic',
       theirLine: `${restic} backup ${data}`,
     },
     {
       verb: 'restore',
-      large: 3,
+      large: 2.5,
+      small: 2.5,
       ourLine: `volume restore ${kind} --as ${kind}-again --node n2 --yes`,
       peer: 'restic',
       theirLine: `${restic} restore latest --target ${dir}/restored`,
@@ -255,17 +257,18 @@ async function* measureVolume(setup: Setup, kind: 'large' | 'small'): AsyncItera
     {
       verb: 'move',
       large: 4,
+      small: 3,
       ourLine: `volume move --quiet ${kind} n1`,
       peer: 'rsync',
       theirLine: `rsync -aHAX --numeric-ids ${data}/ ${dir}/copy/`,
     },
   ]
-  for (const { verb, large, ourLine, peer, theirLine } of steps) {
+  for (const { verb, ourLine, peer, theirLine, ...limits } of steps) {
     await waitUntilCalm()
     const comparison = {
       name: `${verb} of ${size}`,
       peer: `${peer} on a local disk`,
-      atMost: kind === 'large' ? large : 3,
+      atMost: limits[kind],
       ours: () => ours.measure(`$client ${ourLine}`),
       theirs: () => inClientOnly(swarm.measure(theirLine)),
     }
