@@ -58,11 +58,13 @@ function withHistory(
 
 /** Returns the body with `RealPath` as the home reports it. It stays while the data is missing. */
 function withRealPath(reader: HomeReader, { name, home, body }: VolumeView): Volume {
-  const record = home === null ? undefined : volumeRecordOf(reader, home, name)
-  const RealPath = record?.realPath ?? (record?.hasData ? undefined : body.RealPath)
-  if (RealPath === body.RealPath) return body
-  const { RealPath: _before, ...rest } = body
-  return { ...rest, ...(RealPath !== undefined && { RealPath }) }
+  if (home === null) return body
+  const { realPath, hasData } = volumeRecordOf(reader, home, name) ?? {}
+  const { RealPath: before, ...rest } = body
+  if (realPath === undefined) return hasData && before ? rest : body
+
+  const isKnown = before?.Node === home && before.Path === realPath
+  return isKnown ? body : { ...rest, RealPath: { Node: home, Path: realPath } }
 }
 
 /** Returns the body with `IsFile` as the home reports it. A path that is missing keeps what it was. */

@@ -36,8 +36,10 @@ function excludedPlacesOf(use: VolumeUse): string[] {
 }
 
 /** Lists the paths of a kept folder, or of the folder behind a volume: as it is mounted, and without links. */
-const pathsOf = ({ Name, Device = Name, RealPath = '' }: Volume): string[] =>
-  [Device, RealPath].filter(isKeptFolder).map(cleanPath)
+function pathsOf({ Name, Device = Name, Home, RealPath }: Volume): string[] {
+  const isOfHome = RealPath !== undefined && RealPath.Node === Home
+  return [Device, ...(isOfHome ? [RealPath.Path] : [])].filter(isKeptFolder).map(cleanPath)
+}
 
 /** A kept folder in another folder, and its absolute path in that. */
 interface InnerFolder {

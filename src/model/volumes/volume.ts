@@ -37,8 +37,8 @@ export interface Volume extends OperationFields {
   readonly Slots?: Readonly<Record<string, number>>
   /** The directory or block device that the specs of its services name. Such a volume never moves. */
   readonly Device?: string
-  /** The folder that has its data on its home, if a link leads to that. */
-  readonly RealPath?: string
+  /** The folder that has its data, if a link leads to that. A node has reported it, so it counts only on that node. */
+  readonly RealPath?: { readonly Node: string; readonly Path: string }
   /** The path of this kept folder leads to a single file. */
   readonly IsFile?: true
   /** The paths in it, relative to its top, that no backup and no restore point has. A restore leaves them alone. */

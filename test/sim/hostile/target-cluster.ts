@@ -128,7 +128,10 @@ export class TargetCluster extends FakeCluster {
 
   /** Returns the rule and the details of each path from the hostile worker, and of each foreign password that it has. */
   findFaults(): [rule: string, detail: string][] {
-    const bodies = volumesOf(this.catalog).map(({ body }) => JSON.stringify(body))
+    // Where a link leads on the worker's own disk counts only on that node.
+    const bodies = volumesOf(this.catalog).map(({ body }) =>
+      JSON.stringify(body.RealPath?.Node === this.hostile ? { ...body, RealPath: null } : body),
+    )
     const paths = bodies.filter((body) => body.includes(chosenPath))
     const projection = JSON.stringify(project(this.catalog, this.hostile))
     const passwords = projection.match(/password of (?!volume-new-own)[^"]*/g) ?? []
