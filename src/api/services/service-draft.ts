@@ -185,6 +185,7 @@ function draft(
   checkPlacement(spec)
   checkJob(spec)
   checkSecretVariables(spec, context.view)
+  checkMountPaths(spec, current?.Spec)
   if (current?.Spec.Labels?.[pidLabel] === undefined) checkHostPids(spec, context.view)
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
 
@@ -499,3 +500,18 @@ export function withDefaultMode(spec: ServiceSpec): ServiceSpec {
   const replicas = spec.Mode?.Replicated?.Replicas ?? 1
   return { ...spec, Mode: { Replicated: { Replicas: replicas } } }
 }
+
+/**
+ * Refuses a new mount whose path has a control character. A path names its data in plans, listings and
+ * hints, where a line break or an escape sequence could pose as meshd's own words.
+ */
+function checkMountPaths(spec: ServiceSpec, current: ServiceSpec | undefined): void {
+  const known = current === undefined ? [] : mountPathsOf(current)
+  const path = mountPathsOf(spec).find((it) => /\p{Cc}/u.test(it) && !known.includes(it))
+  if (path === undefined) return
+  const what = `the path ${JSON.stringify(path)} of a mount has a control character`
+  throw badRequest(what, undefined, 'rename it, or mount a link to it')
+}
+
+const mountPathsOf = ({ TaskTemplate }: ServiceSpec): string[] =>
+  (TaskTemplate.ContainerSpec.Mounts ?? []).flatMap(({ Source = '', Target }) => [Source, Target])

@@ -1,6 +1,7 @@
 // Formats durations, sizes, ids and tables in the style of Docker's CLI.
 import { oneLine } from '#mesh/base/mesh-error.ts'
 import type { GenericResource } from '#model/docker.ts'
+import { escapeControls } from './control-characters.ts'
 
 /** Converts the first character to upper case. */
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1)
@@ -44,7 +45,7 @@ export function formatTable(
       .map((cell, column) => (column === row.length - 1 ? cell : pad(cell, widths[column] ?? 0)))
       .join('')
       .trimEnd()
-  return rows.map((row) => `${oneLine(line(row))}\n`).join('')
+  return rows.map((row) => `${escapeControls(oneLine(line(row)))}\n`).join('')
 }
 
 const pad = (cell: string, width: number): string =>
