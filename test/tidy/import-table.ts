@@ -116,6 +116,7 @@ export const modelOrder: readonly (string | readonly string[])[] = [
   'default-restart.ts',
   'data-paths.ts',
   'anonymous-volumes.ts',
+  'project-data.ts',
   'observed.ts',
   'stats',
   'service.ts',

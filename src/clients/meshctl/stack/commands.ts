@@ -55,6 +55,8 @@ export function addStackCommands(
     .action(lazy(async () => (await import('./stacks.ts')).setStacksState.bind(null, 'stop')))
   withOptions(stack.command('rm <stack...>'), removeOptions)
     .aliases(['remove', 'down'])
-    .description('Remove the services, networks, secrets and configs of stacks')
+    .description(
+      'Remove the services, networks, secrets and configs of stacks, and say where their data stays',
+    )
     .action(lazy(async () => (await import('./stacks.ts')).removeStacks))
 }

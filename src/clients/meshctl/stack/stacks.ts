@@ -12,6 +12,7 @@ import { setServicesState } from '../service/start-stop.ts'
 import { waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
 import { forEachItem, type Session } from '../session/session.ts'
 import { filterFor, noSuchStack, servicesOfStack } from './queries.ts'
+import { describeRemainingData } from './remaining-data.ts'
 
 /**
  * `stack logs`: prints the logs of a stack's services, one service after the other, or with
@@ -54,7 +55,7 @@ export async function setStacksState(
 
 /**
  * `stack rm`: removes the services, secrets, configs and networks of stacks. As in Swarm, volumes
- * stay.
+ * stay, and it says where.
  */
 export async function removeStacks(
   session: Session,
@@ -82,11 +83,19 @@ async function printRemoval(session: Session, stack: string): Promise<void> {
   ]
   if (names.length === 0) throw noSuchStack(stack)
   for (const name of names) session.io.out(`remove ${name}\n`)
+  for (const line of await listRemainingData(session, services)) session.io.out(`${line}\n`)
 }
+
+const listRemainingData = async ({ client }: Session, services: readonly ApiService[]) =>
+  describeRemainingData(services, await client.call('GET /mesh/volumes'))
 
 async function removeStack(session: Session, stack: string, flags: WaitFlags): Promise<void> {
   const { client, io } = session
   const services = await client.services(filterFor(stack))
+  // Only the services tell which data is theirs, so the lines are printed also if a later step fails.
+  const remaining = await listRemainingData(session, services)
+  using atEnd = new DisposableStack()
+  atEnd.defer(() => remaining.forEach((line) => io.out(`${line}\n`)))
 
   // The services go first, because they use the other objects.
   for (const group of stopGroups(services, ({ Spec }) => Spec)) {
