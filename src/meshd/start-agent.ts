@@ -1,3 +1,4 @@
+import { buffer } from 'node:stream/consumers'
 import type { Disk } from '#mesh/base/disk.ts'
 import type { Log } from '#mesh/base/log.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
@@ -6,6 +7,7 @@ import { findContainerProcess, sharesPidsWithEngine } from '#node/agent/containe
 import { SavedLogs } from '#node/disk/saved-logs.ts'
 import { kernelOomCounters } from '#node/agent/oom-counters.ts'
 import { SecretsDir } from '#node/agent/secrets-dir.ts'
+import type { ReadBlob } from '#node/agent/task-files.ts'
 import { probe, probeHalfOpen, probeWithRequest } from '#node/agent/port-probe.ts'
 import type { Config } from './config/config.ts'
 import type { ContainerEngine } from '#node/containers/container-engine.ts'
@@ -131,7 +133,9 @@ export async function startAgent(options: StartAgentOptions): Promise<RunningAge
     engine.networks && new TaskNetworks({ ...shared, calls, engine: engine.networks })
   const catalog = () => store.view.catalog
   const where = { parent: options.config.secretsDir, node: node.self }
-  const secrets = new SecretsDir({ ...where, engine, catalog, log: options.log })
+  const { blobs } = options.images
+  const readBlob: ReadBlob = (blob) => blobs.read(blob, blobs.signal, buffer)
+  const secrets = new SecretsDir({ ...where, engine, catalog, readBlob, log: options.log })
 
   const sizes = new VolumeSizes({
     ...diskMeasures(async () => (await engine.volumes?.dataRoot()) ?? ''),

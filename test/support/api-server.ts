@@ -25,6 +25,7 @@ import { FakeMesh } from './fakes/fake-mesh.ts'
 export interface ApiServer extends AsyncDisposable {
   readonly mesh: FakeMesh
   readonly api: Api
+  readonly blobs: ClusterBlobs
   readonly events: EventLog
   readonly socketPath: string
   call(method: string, path: string, body?: unknown): Promise<ApiReply>
@@ -138,6 +139,7 @@ export async function startApi(
   return {
     mesh,
     api,
+    blobs,
     events,
     socketPath,
     call: (method, path, body) => callApi(socketPath, { method, path, body }),

@@ -5,6 +5,7 @@ import type { Change } from '#mesh/catalog/types.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import { imagesFolder } from '#model/backup/image-snapshots.ts'
 import { blobsOf } from '#model/images/image.ts'
+import { blobsOfCopies } from '#model/secrets/stored-copy.ts'
 import { restoreImages } from '#node/backup/image-backups.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -194,7 +195,8 @@ async function recoverImages(
   access: RepositoryAccess,
   stateAtMs: number,
 ): Promise<string[]> {
-  const wanted = blobsOf(bodiesOf(snapshot, 'image'))
+  const copies = blobsOfCopies(bodiesOf(snapshot, 'secret').map(({ Spec }) => Spec))
+  const wanted = [...blobsOf(bodiesOf(snapshot, 'image')), ...copies]
   using limit = deadline(deps.clock, imagesTimeoutMs)
   try {
     await restoreImages(

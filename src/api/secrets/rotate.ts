@@ -26,11 +26,13 @@ import { checkFence } from '../server/deploy-fence.ts'
 import type { Caller } from '../server/deps.ts'
 import { asStored, findService } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
+import { closingSignal } from '../server/streaming.ts'
 import { checkReleaserDraft } from '../services/releaser-update.ts'
 import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
+import { lacksBlob, replicateCopy, requireCopyVersion } from './shipped-copies.ts'
 import { keptDataWarning } from '../traffic/canary-changes.ts'
 
 const putSchema = z.strictObject({
@@ -65,9 +67,13 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
 
   const { outcome, id, name, revision, former } = await retryOnContention(context, async (view) => {
     checkReleaserPut(context, view, { caller, kind, spec })
+    await requireCopyVersion(view.catalog, spec)
     const plan = planPut(context, view.catalog, kind, spec)
     const fence = checkFence(view.catalog, request.query.get('fence'), spec)
-    if (!isDryRun && plan.changes.length > 0) await context.write([...plan.changes, ...fence])
+    if (isDryRun || plan.changes.length === 0) return plan
+
+    await replicateCopy(context, spec, closingSignal(request.req, request.res))
+    await context.write([...plan.changes, ...fence])
     return plan
   })
 
@@ -92,7 +98,8 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const Warnings = servicesKeeping(catalog, former, users)
     .filter(isMoved)
     .map((service) => keptDataWarning(service, { kind, name }))
-  const result = { ...version, Outcome: outcome, Services, Errors }
+  const upload = isDryRun && (await lacksBlob(context, spec)) && { NeedsUpload: true as const }
+  const result = { ...version, Outcome: outcome, Services, Errors, ...upload }
   sendJson(request, 200, { ...result, ...(Warnings.length > 0 && { Warnings }) })
 }
 

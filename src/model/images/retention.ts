@@ -6,10 +6,11 @@ import { repositoriesOf } from '../backup/repository.ts'
 import { deleteChange, typedBody, updateChange } from '../catalog-object.ts'
 import { formatRfc3339, parseRfc3339 } from '../formats/rfc3339.ts'
 import { normalizeImage } from '../formats/image-reference.ts'
+import { copyBlobsOf } from '../secrets/stored-copy.ts'
 import { servicesOf, type ServiceView } from '../service.ts'
 import { tasksOf } from '../task.ts'
 import { restorePointKind } from '../volumes/restore-point.ts'
-import { findPushedImage, imagesOf, type PushedImage } from './image.ts'
+import { blobsOf, findPushedImage, imagesOf, type ImageBlob, type PushedImage } from './image.ts'
 
 const hourMs = 3_600_000
 const unusedImageMs = 7 * 24 * hourMs
@@ -67,6 +68,12 @@ export function neededImagesOf(catalog: CatalogReader): PushedImage[] {
   ])
   return imagesOf(catalog).filter(({ Digest }) => digests.has(Digest))
 }
+
+/** Lists the blobs that every manager keeps: those of the images, and the large copies of projects' files. */
+export const wantedBlobsOf = (catalog: CatalogReader): ImageBlob[] => [
+  ...blobsOf(imagesOf(catalog)),
+  ...copyBlobsOf(catalog),
+]
 
 /** Lists the services that name a tag without a digest, so that their next tasks follow the tag. */
 export const unpinnedUsersOf = (catalog: CatalogReader, tag: string): ServiceView[] =>

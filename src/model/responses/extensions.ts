@@ -199,6 +199,8 @@ export interface PutDataResult {
   readonly Services: readonly string[]
   /** One message for each service that could not be updated. */
   readonly Errors: readonly string[]
+  /** In a dry run: the secret stands for a large copy, whose blob must be uploaded first. */
+  readonly NeedsUpload?: true
   /** One warning for each service whose canary keeps the earlier version in use. */
   readonly Warnings?: readonly string[]
 }

@@ -1,5 +1,6 @@
 // Keeps the secrets and configs of this node's tasks on a tmpfs, from which the engine mounts them.
 import { randomUUID } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import {
   chmod,
   chown,
@@ -18,16 +19,19 @@ import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { ContainerEngine, ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault, isEngineFault, isUnreachable } from '../containers/engine-fault.ts'
+import { writeShipped } from '../containers/write-shipped.ts'
+import type { ShippedEntry } from '#wire/shipped-files.ts'
 import { targetPath } from '#model/secrets/data-reference.ts'
 import {
   buildFile,
   referencesByPath,
   shippedFilesOf,
+  type ReadBlob,
   type TaskFile,
   type TaskFileSource,
 } from './task-files.ts'
 import { envWithSecrets } from './task-variables.ts'
-import { innerMountsOf, writeShipped } from './shipped-folder.ts'
+import { innerMountsOf, withMountPoints } from './shipped-folder.ts'
 
 /** Where a `SecretsDir` may be, and what it needs. */
 export interface SecretsDirOptions {
@@ -36,6 +40,7 @@ export interface SecretsDirOptions {
   readonly node: string
   readonly engine: Pick<ContainerEngine, 'describe' | 'canMount'>
   readonly catalog: () => TaskFileSource['catalog']
+  readonly readBlob: ReadBlob
   readonly log: Log
 }
 
@@ -120,10 +125,12 @@ export class SecretsDir {
     const catalog = this.#options.catalog()
     const env = envWithSecrets(variables, { request, context, catalog })
     const source = { request: { ...request, env }, context, catalog }
+    const copies = await this.#readCopies(request, catalog)
     const files = [...references].map(([target, reference]) => async (path: string) => {
-      const shipped = shippedFilesOf(reference, source.catalog)
-      if (shipped !== null) {
-        return writeShipped(path, shipped, await innerMountsOf(target, source), this.#idOffsets)
+      const copy = copies.get(target)
+      if (copy !== undefined) {
+        const inner = await innerMountsOf(target, request, copies)
+        return writeShipped(path, withMountPoints(copy, inner), this.#idOffsets)
       }
       const file = buildFile(reference, source)
       const { uid, gid } = this.#idOffsets
@@ -152,6 +159,23 @@ export class SecretsDir {
       ownFiles,
       settings: { ...request.settings, Mounts: [...kept, ...added] },
     }
+  }
+
+  /**
+   * Returns the files of a task's copies by their target, or none if they are written already. It runs
+   * outside the queue, because a large copy comes over the network.
+   */
+  async #readCopies(
+    request: ContainerRequest,
+    catalog: TaskFileSource['catalog'],
+  ): Promise<Map<string, ShippedEntry[]>> {
+    const copies = new Map<string, ShippedEntry[]>()
+    if (this.#path !== null && existsSync(join(this.#path, request.taskId))) return copies
+    for (const [target, reference] of referencesByPath(request)) {
+      const entries = await shippedFilesOf(reference, catalog, this.#options.readBlob)
+      if (entries !== null) copies.set(target, entries)
+    }
+    return copies
   }
 
   /**

@@ -1,9 +1,9 @@
-// Writes the files that a deploy has shipped for a `./` mount.
-import { chmod, chown, mkdir, stat, writeFile } from 'node:fs/promises'
-import { dirname, join, relative } from 'node:path'
-import type { ShippedEntry } from '#wire/shipped-files.ts'
+// Adds the mount points that a task needs within the copy of a `./` mount.
+import { stat } from 'node:fs/promises'
+import { relative } from 'node:path'
+import { bytePathOf, type ShippedEntry } from '#wire/shipped-files.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
-import { referencesByPath, shippedFilesOf, type TaskFileSource } from './task-files.ts'
+import { referencesByPath, type TaskFileSource } from './task-files.ts'
 
 /** A mount within a shipped folder. The engine cannot create its mount point, because the folder is read-only. */
 interface InnerMount {
@@ -12,10 +12,15 @@ interface InnerMount {
   readonly isFile: boolean
 }
 
-/** Lists the mounts, secrets and configs that a task has below `target`. */
+/**
+ * Lists the mounts, secrets and configs that a task has below `target`.
+ *
+ * @param copies - The files of all its copies, by target.
+ */
 export async function innerMountsOf(
   target: string,
-  { request, catalog }: TaskFileSource,
+  request: TaskFileSource['request'],
+  copies: ReadonlyMap<string, readonly ShippedEntry[]>,
 ): Promise<InnerMount[]> {
   const inner: InnerMount[] = []
   const isInner = (path: string): boolean => path.startsWith(`${target}/`)
@@ -27,42 +32,31 @@ export async function innerMountsOf(
     const stats = Type === 'bind' ? await stat(Source).catch(() => null) : null
     add(Target, stats?.isDirectory() === false)
   }
-  for (const [path, reference] of referencesByPath(request)) {
+  for (const path of referencesByPath(request).keys()) {
     if (!isInner(path)) continue
-    const [top] = shippedFilesOf(reference, catalog) ?? []
+    const [top] = copies.get(path) ?? []
     add(path, top === undefined || top.data !== undefined)
   }
   return inner
 }
 
 /**
- * Writes a file or a folder to `root`, which must not exist. The entries have no links, so nothing can
- * lead out of it.
- *
- * @param offsets - What the engine adds to the ids in a container.
+ * Returns the entries with the mount points that they lack. A point behind a link gets none, because the
+ * engine follows the link.
  */
-export async function writeShipped(
-  root: string,
+export function withMountPoints(
   entries: readonly ShippedEntry[],
   inner: readonly InnerMount[],
-  offsets: { readonly uid: number; readonly gid: number },
-): Promise<void> {
-  for (const { path, data } of entries) {
-    const file = join(root, ...path)
-    await (data === undefined ? mkdir(file) : writeFile(file, data, { flag: 'wx', mode: 0o600 }))
+): ShippedEntry[] {
+  const all = new Map(entries.map((entry) => [bytePathOf(entry.path), entry]))
+  for (const { path: point, isFile } of inner) {
+    const names = point.split('/')
+    for (let depth = 1; depth <= names.length; depth++) {
+      if (all.get(bytePathOf(names.slice(0, depth - 1)))?.data !== undefined) break
+      const path = names.slice(0, depth)
+      const data = isFile && depth === names.length ? new Uint8Array() : undefined
+      all.getOrInsert(bytePathOf(path), { path, mode: 0o755, uid: 0, gid: 0, data })
+    }
   }
-
-  const has = (path: string): boolean => entries.some((it) => it.path.join('/') === path)
-  for (const { path, isFile } of inner.filter((it) => !has(it.path))) {
-    const point = join(root, path)
-    await mkdir(isFile ? dirname(point) : point, { recursive: true, mode: 0o755 })
-    if (isFile) await writeFile(point, '')
-  }
-
-  for (const { path, mode, uid, gid } of entries.toReversed()) {
-    const file = join(root, ...path)
-    // A daemon that is not root cannot give files away. A task's root reads them all the same.
-    if (process.geteuid?.() === 0) await chown(file, uid + offsets.uid, gid + offsets.gid)
-    await chmod(file, mode)
-  }
+  return [...all.values()]
 }

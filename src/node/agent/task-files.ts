@@ -1,10 +1,12 @@
 // Turns a task's references to secrets and configs into the files that its container receives.
 import { isUtf8 } from 'node:buffer'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { ContainerRequest } from '../containers/container-engine.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { FileTarget } from '#model/container-spec.ts'
 import { expandTemplate, type TemplateContext } from '#model/container-template.ts'
+import type { ImageBlob } from '#model/images/image.ts'
 import {
   dataById,
   isTemplate,
@@ -12,7 +14,8 @@ import {
   type DataKind,
 } from '#model/secrets/data-object.ts'
 import { referencesOf, targetPath, type DataReference } from '#model/secrets/data-reference.ts'
-import { unpackFiles, type ShippedEntry } from '#wire/shipped-files.ts'
+import { storedCopyOf, type StoredCopy } from '#model/secrets/stored-copy.ts'
+import { decryptCopy, unpackFiles, type ShippedEntry } from '#wire/shipped-files.ts'
 
 /** A reference to a secret or a config that the task gets as a file. */
 export type FileReference = DataReference & { readonly file: FileTarget }
@@ -56,18 +59,33 @@ export function buildFile(reference: FileReference, source: TaskFileSource): Tas
   }
 }
 
+/** Reads the content of a blob from the managers. */
+export type ReadBlob = (blob: ImageBlob) => Promise<Uint8Array>
+
 /**
  * Returns the files of a reference to the copy of a `./` mount, or null for any other reference.
  *
- * @throws MeshError `engine/refused` if the copy is malformed.
+ * @throws MeshError `engine/refused` if the copy is malformed, or `engine/data-missing` if no manager sends it.
  */
-export function shippedFilesOf(
+export async function shippedFilesOf(
   reference: DataReference,
   catalog: CatalogReader,
-): ShippedEntry[] | null {
+  readBlob: ReadBlob,
+): Promise<ShippedEntry[] | null> {
   const { kind, id, name } = reference
-  if (dataById(catalog, kind, id)?.body.Spec.Labels?.[shippedPathLabel] === undefined) return null
-  const entries = unpackFiles(loadData(reference, catalog).data)
+  const spec = dataById(catalog, kind, id)?.body.Spec
+  if (spec?.Labels?.[shippedPathLabel] === undefined) return null
+
+  const fetchCopy = async (copy: StoredCopy): Promise<Buffer | null> => {
+    const blob = await readBlob(copy).catch((error: unknown) => {
+      const reason = `no manager has sent the files for ${reference.file?.Name}: ${describeFault(error)}; if they are lost, deploy the stack again`
+      throw engineFault('engine/data-missing', reason)
+    })
+    return decryptCopy(copy, blob)
+  }
+  const stored = storedCopyOf(spec)
+  const packed = stored === undefined ? loadData(reference, catalog).data : await fetchCopy(stored)
+  const entries = packed && (await unpackFiles(packed))
   if (entries !== null) return entries
   throw engineFault('engine/refused', `${kind} ${name} is no copy that a deploy has packed`)
 }

@@ -2,8 +2,8 @@ import { backoffMs } from '#mesh/base/backoff.ts'
 import type { DriverDeps } from '#mesh/base/log.ts'
 import { describeFault, isFault } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
-import { blobsOf, imagesOf, type ImageBlob } from '#model/images/image.ts'
-import { isBlobExpired, planImageCollection } from '#model/images/retention.ts'
+import type { ImageBlob } from '#model/images/image.ts'
+import { isBlobExpired, planImageCollection, wantedBlobsOf } from '#model/images/retention.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { Controller } from '#platform/runtime/controller.ts'
@@ -86,7 +86,7 @@ export class BlobKeeper implements AsyncDisposable {
   }
 
   #wanted(): ImageBlob[] {
-    return blobsOf(imagesOf(this.#deps.view().catalog))
+    return wantedBlobsOf(this.#deps.view().catalog)
   }
 
   async #collect(stored: readonly ImageBlob[]): Promise<void> {

@@ -5,11 +5,13 @@ import { withTimeout, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '#model/catalog-object.ts'
-import { blobsOf, imagesOf, type ImageBlob } from '#model/images/image.ts'
+import { blobsOf, type ImageBlob } from '#model/images/image.ts'
 import type { BlobInventory } from '#model/images/report.ts'
+import { wantedBlobsOf } from '#model/images/retention.ts'
+import { blobsOfCopies } from '#model/secrets/stored-copy.ts'
 import { nodeById } from '#model/node.ts'
 import { tasksByNode } from '#model/task.ts'
-import { imageGrantsOf } from '#model/cluster/projection.ts'
+import { grantsOf } from '#model/cluster/projection.ts'
 import type {
   NodeStreams,
   StreamKind,
@@ -46,7 +48,7 @@ const writeTimeoutMs = 120_000
 
 type Receiver = Awaited<ReturnType<StreamService>>
 
-/** Serves all blobs to managers, and to a worker those of the images that it is granted. */
+/** Serves all blobs to managers, and to a worker those of the images and copies that it is granted. */
 export class BlobServer implements Disposable {
   readonly #deps: BlobServerDeps
   readonly #scope = new DisposableStack()
@@ -129,7 +131,7 @@ export class BlobServer implements Disposable {
   async #complete(): Promise<Receiver> {
     await this.#deps.barrier()
     const stored = await this.#deps.store.list()
-    if (blobsOf(imagesOf(this.#deps.catalog())).every(({ Digest }) => stored.has(Digest))) {
+    if (wantedBlobsOf(this.#deps.catalog()).every(({ Digest }) => stored.has(Digest))) {
       return finish
     }
     throw new Error('it lacks some blobs')
@@ -137,10 +139,16 @@ export class BlobServer implements Disposable {
 
   #isGranted(peer: NodeId, { Digest }: ImageBlob): boolean {
     const catalog = this.#deps.catalog()
-    const images = [...catalog.lookup(tasksByNode, peer), ...catalog.list('volume')]
-      .flatMap((object) => imageGrantsOf(object, peer))
-      .flatMap(({ kind, id }) => getBody(catalog, kind, id) ?? [])
-    return blobsOf(images).some((blob) => blob.Digest === Digest)
+    const grants = [...catalog.lookup(tasksByNode, peer), ...catalog.list('volume')].flatMap(
+      (object) => grantsOf(object, peer),
+    )
+    const images = grants.flatMap(({ kind, id }) =>
+      kind === 'image' || kind === 'image-tag' ? (getBody(catalog, kind, id) ?? []) : [],
+    )
+    const secrets = grants.flatMap(({ kind, id }) =>
+      kind === 'secret' ? (getBody(catalog, kind, id)?.Spec ?? []) : [],
+    )
+    return [...blobsOf(images), ...blobsOfCopies(secrets)].some((blob) => blob.Digest === Digest)
   }
 
   #isManager(peer: NodeId): boolean {

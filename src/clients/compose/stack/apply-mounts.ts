@@ -1,5 +1,6 @@
 // Rewrites a project's `./` mounts to what they have become, and words that for the plan.
 import { cleanPath } from '#model/formats/posix-path.ts'
+import { projectFoldersLabel } from '#model/project-data.ts'
 import { shippedPathLabel } from '#model/secrets/data-object.ts'
 import { projectPathLabel } from '#model/anonymous-volumes.ts'
 import type { ComposeProject } from '../project.ts'
@@ -22,7 +23,9 @@ export function withProjectMounts(
     const { source, relative, lines } = each
     const at = positionOf(lines[0]?.mount ?? {})
     if (source.kind === 'volume') {
-      volumes[source.name] ??= { name: source.name, labels: { [projectPathLabel]: relative } }
+      const folders = source.folders && { [projectFoldersLabel]: source.folders }
+      const labels = { [projectPathLabel]: relative, ...folders }
+      volumes[source.name] ??= { name: source.name, labels }
     } else if (source.kind === 'copy') {
       const content = { file: packedFileOf(each), labels: { [shippedPathLabel]: relative } }
       const entry = source.isNew ? content : { external: true }

@@ -52,6 +52,8 @@ export interface DeployedData {
   readonly outcome: 'created' | 'rotated' | 'relabelled' | 'unchanged'
   /** Whether the object would get new content, although another stack or a user has created it. */
   readonly isForeign?: boolean
+  /** Whether it stands for a large copy whose blob the managers lack. */
+  readonly needsUpload?: boolean
 }
 
 /** The current state of the cluster, with which a plan compares the stack. */

@@ -2,6 +2,12 @@
 // get the same data there, and a service keeps the folder or the volume that it has.
 import type { ServiceSpec } from '#model/docker.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
+import {
+  projectFilePath,
+  projectFilePrefix,
+  projectFoldersLabel,
+  type FileAccess,
+} from '#model/project-data.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import { mountAt, nameForPath } from '#model/anonymous-volumes.ts'
 import type { ComposeProject } from '../project.ts'
@@ -11,7 +17,7 @@ import type { Diagnostics } from '../syntax/diagnostics.ts'
 import { serviceName } from './swarm-limits.ts'
 
 /** What is at a path of the operator's machine. An `empty` folder has no files but `.gitkeep` and its like. */
-export type LocalKind = 'missing' | 'empty' | 'folder' | 'file' | 'special'
+export type LocalKind = 'missing' | 'empty' | 'folder' | 'empty-file' | 'file' | 'special'
 
 /** What the decision needs to know of the operator's machine and of the cluster. */
 export interface MountFacts {
@@ -24,6 +30,10 @@ export interface MountFacts {
   /** The names of the cluster's volumes. They outlive their stack. */
   readonly volumes: ReadonlySet<string>
   readonly kindOf: (path: string) => LocalKind
+  /** Returns the owner and the mode for an empty file. `user` is that of a service which writes to it. */
+  readonly accessForFile: (path: string, user: string | undefined) => FileAccess
+  /** Returns the value of `projectFoldersLabel` for an empty or missing folder. */
+  readonly packEmptyFolder: (path: string, user: string | undefined) => string
 }
 
 /** What a path becomes. `isNew` if the cluster does not have it yet. */
@@ -33,6 +43,8 @@ export type MountSource =
       readonly kind: 'volume'
       readonly name: string
       readonly subpath?: string
+      /** The value of `projectFoldersLabel`. */
+      readonly folders?: string | undefined
       readonly isNew: boolean
     }
   /** A secret with the files. Without `isNew`, this machine lacks them, and the last copy stays. */
@@ -111,15 +123,50 @@ export function planProjectMounts(
         `the files in ${each.relative} are not copied: it keeps its data in the cluster`,
       )
     }
-    decided.push({ ...each, source })
+    decided.push({ ...each, source: withFolders(source, each, project, facts) })
   }
   return decided
+}
+
+/** The `user` of the first service that writes to a path and has one. */
+const writingUserOf = (
+  { lines }: UndecidedPath,
+  { services }: ComposeProject,
+): string | undefined =>
+  lines
+    .filter(({ mount }) => mount.read_only !== true)
+    .map(({ service }) => services[service]?.user)
+    .find(Boolean)
+
+/**
+ * Adds what a volume starts with. A deployed mount keeps its label, so that a deploy from another
+ * machine replaces no task.
+ */
+function withFolders(
+  source: MountSource,
+  each: UndecidedPath,
+  project: ComposeProject,
+  { deployed, packEmptyFolder }: MountFacts,
+): MountSource {
+  if (source.kind !== 'volume' || source.subpath !== undefined) return source
+  const mount = deployed
+    .flatMap(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Mounts ?? [])
+    .find(({ Source }) => Source === source.name)
+  const folders =
+    mount === undefined
+      ? packEmptyFolder(each.path, writingUserOf(each, project))
+      : mount.VolumeOptions?.Labels?.[projectFoldersLabel]
+  return { ...source, folders }
 }
 
 const blamedMountOf = ({ lines }: UndecidedPath): object =>
   (lines.find(({ mount }) => mount.read_only !== true) ?? lines[0])?.mount ?? {}
 
-const hasFiles = ({ local }: UndecidedPath): boolean => local === 'folder' || local === 'file'
+const isFile = ({ local }: UndecidedPath): boolean => local === 'file' || local === 'empty-file'
+
+/** Whether this machine has content for a path. An empty file that a service writes to has none yet. */
+const hasFiles = ({ local, isWritten }: UndecidedPath): boolean =>
+  local === 'folder' || local === 'file' || (local === 'empty-file' && !isWritten)
 
 /** Returns the volume or the folder that the path already is, unless this machine has files to put in its place. */
 function findPresentSource(
@@ -137,9 +184,14 @@ function findPresentSource(
   }
 
   const name = nameForPath(project.name, each.relative)
+  const keptFile = [...facts.volumes].find((it) => it.startsWith(projectFilePrefix(name)))
+  if (keptFile !== undefined && !isReplaceable) {
+    return { kind: 'node', path: keptFile, isNew: false }
+  }
+
   const mounts = facts.deployed.flatMap((it) => it.TaskTemplate.ContainerSpec.Mounts ?? [])
   const exists = facts.volumes.has(name) || mounts.some(({ Source }) => Source === name)
-  const stays = exists && !isReplaceable && each.local !== 'file'
+  const stays = exists && !isReplaceable && !isFile(each)
   return stays ? { kind: 'volume', name, isNew: false } : null
 }
 
@@ -193,7 +245,7 @@ function findSourceInParent(
   const { source } = parent
   const rest = pathBelow(parent.path, each.path) ?? ''
   if (source.kind === 'node') return { kind: 'node', path: source.path + rest, isNew: true }
-  if (hasFiles(each)) return null
+  if (hasFiles(each) || isFile(each)) return null
 
   // A subpath needs a folder that exists, and Docker 26. So new data gets a volume of its own, which
   // the users of the parent mount too.
@@ -205,7 +257,7 @@ function findSourceInParent(
 function chooseNewSource(
   each: UndecidedPath,
   project: ComposeProject,
-  { isOnNode, deployed }: MountFacts,
+  { isOnNode, deployed, accessForFile }: MountFacts,
 ): MountSource | string {
   const { path, relative, local, isWritten } = each
   const name = nameForPath(project.name, relative)
@@ -216,9 +268,13 @@ function chooseNewSource(
   if (isOnNode) return { kind: 'node', path, isNew: true }
 
   if (local === 'special') {
-    return `${relative} is neither a file nor a folder that can be read, so it cannot be copied to the nodes`
+    return `${relative} is neither a file nor a folder that can be read, so it cannot be copied to the nodes; if it is closed to you, run chmod o+rx on it`
   }
-  if (local === 'file' || !isWritten) return { kind: 'copy', name, isNew: true }
+  if (local === 'empty-file' && isWritten && !wasShipped) {
+    const access = accessForFile(path, writingUserOf(each, project))
+    return { kind: 'node', path: projectFilePath(name, relative, access), isNew: true }
+  }
+  if (isFile(each) || !isWritten) return { kind: 'copy', name, isNew: true }
   if (local !== 'folder') return { kind: 'volume', name, isNew: true }
   return `${relative} has files and is writable, but the nodes cannot see it; add :ro to ship a copy with each deploy, use a named volume to start empty, or copy the project to a node and deploy it there`
 }

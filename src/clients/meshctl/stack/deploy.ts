@@ -33,7 +33,7 @@ import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
 import { withDeployNotes } from '#model/deploy-notes.ts'
 import { describeAnonymous, notesOf } from '../../compose/stack/deploy-notes.ts'
-import { createMissingFolders } from './project-mounts.ts'
+import { createMissingFolders, uploadCopies } from './project-mounts.ts'
 
 /** One run of the command: its flags, and the stack as its files define it. */
 interface DeployRequest {
@@ -207,6 +207,7 @@ async function prepareRollout(
   const members = services.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
 
   createMissingFolders(loaded.mounts)
+  await uploadCopies(session, loaded.mounts, known)
   await prepare(session, plan, { prunes, fence })
   const changed = stack.data.filter(({ kind, name }) =>
     known.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),

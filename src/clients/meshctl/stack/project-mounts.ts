@@ -2,10 +2,15 @@
 // `compose/stack/project-mounts.ts` has the rules.
 import { mkdirSync } from 'node:fs'
 import { relative } from 'node:path'
+import { Readable } from 'node:stream'
+import { zstdCompressSync } from 'node:zlib'
 import { projectNodeOf } from '#model/deploy-notes.ts'
 import type { ServiceSpec } from '#model/docker.ts'
+import { maxDataBytes } from '#model/secrets/data-object.ts'
+import { formatStoredCopy } from '#model/secrets/stored-copy.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { folderIdentityOf } from '#platform/runtime/folder-identity.ts'
+import { encryptCopy } from '#wire/shipped-files.ts'
 import type { ComposeProject } from '../../compose/project.ts'
 import { positionOf } from '../../compose/schema/shape.ts'
 import {
@@ -14,6 +19,7 @@ import {
   packedFileOf,
   withProjectMounts,
 } from '../../compose/stack/apply-mounts.ts'
+import type { DeployedData } from '../../compose/stack/plan.ts'
 import {
   planProjectMounts,
   relativeMountsOf,
@@ -22,8 +28,10 @@ import {
 import type { ConversionContext } from '../../compose/stack/service-spec.ts'
 import { serviceName } from '../../compose/stack/swarm-limits.ts'
 import type { NamedRisk } from '../access/risk-texts.ts'
+import { escapeLine } from '../output/control-characters.ts'
 import type { Session } from '../session/session.ts'
-import { localKindOf, packPath } from './shipped-files.ts'
+import { accessForFile, localKindOf, packEmptyFolder } from './local-paths.ts'
+import { packPath } from './shipped-files.ts'
 
 /** What a deploy has yet to show and to do for the `./` mounts of its project. */
 export interface ProjectMounts {
@@ -34,6 +42,8 @@ export interface ProjectMounts {
   readonly nodes: ReadonlyMap<string, string>
   /** The folders to create on this machine, which is a node. */
   readonly missingFolders: readonly string[]
+  /** The copies that are too large for their secret, by its name. */
+  readonly blobs: ReadonlyMap<string, { readonly digest: string; readonly content: Buffer }>
 }
 
 /** Rewrites the `./` mounts of a project. It changes nothing, and its errors are in the diagnostics. */
@@ -43,25 +53,37 @@ export async function resolveProjectMounts(
 ): Promise<{ readonly context: ConversionContext; readonly mounts: ProjectMounts }> {
   const { project, diagnostics } = context
   if (relativeMountsOf(project).length === 0) {
-    return { context, mounts: { lines: [], risks: [], nodes: new Map(), missingFolders: [] } }
+    const mounts = { lines: [], risks: [], nodes: new Map(), missingFolders: [], blobs: new Map() }
+    return { context, mounts }
   }
 
   const { node, ...cluster } = await readCluster(session, project)
-  const facts = { ...cluster, isOnNode: node !== null, kindOf: localKindOf }
+  const facts = {
+    ...cluster,
+    isOnNode: node !== null,
+    kindOf: localKindOf,
+    accessForFile,
+    packEmptyFolder,
+  }
   const paths = planProjectMounts(project, facts, diagnostics)
 
   const packed = new Map<string, Uint8Array>()
+  const blobs = new Map<string, { digest: string; content: Buffer }>()
   const outside = new Set<string>()
-  for (const each of paths.filter(({ source }) => source.kind === 'copy' && source.isNew)) {
+  for (const each of paths) {
+    if (each.source.kind !== 'copy' || !each.source.isNew) continue
     const skipped = nestedDataOf(each, paths).map(({ path }) => path)
     const copy = packPath(each.path, { project: project.directory, skipped })
     if (typeof copy === 'string') {
       const at = positionOf(each.lines[0]?.mount ?? {})
-      diagnostics.error(at, `cannot copy ${each.relative} to the nodes: ${copy}`)
+      diagnostics.error(at, escapeLine(`cannot copy ${each.relative} to the nodes: ${copy}`))
       continue
     }
-    packed.set(packedFileOf(each), copy.bytes)
     for (const path of copy.outside) outside.add(relative(project.directory, path))
+
+    const large = copy.bytes.length > maxDataBytes.secret ? await encryptCopy(copy.bytes) : null
+    packed.set(packedFileOf(each), large ? Buffer.from(formatStoredCopy(large.copy)) : copy.bytes)
+    if (large) blobs.set(each.source.name, { digest: large.copy.Digest, content: large.blob })
   }
 
   const isMissing = ({ path, local, source }: ProjectPath): boolean =>
@@ -73,10 +95,11 @@ export async function resolveProjectMounts(
       readFile: (path) => packed.get(path) ?? context.readFile(path),
     },
     mounts: {
-      lines: describeMounts(project, paths),
+      lines: describeMounts(project, paths).map(escapeLine),
       risks: [...outside].map((path) => outsideRisk(project, path)),
       nodes: nodesOfServices(project, paths, { node, deployed: cluster.deployed }),
       missingFolders: paths.filter(isMissing).map(({ path }) => path),
+      blobs,
     },
   }
 }
@@ -87,6 +110,18 @@ const isNewPathOfNode = ({ path, source }: Pick<ProjectPath, 'path' | 'source'>)
 /** Creates the missing folders, as Compose does. */
 export function createMissingFolders({ missingFolders }: ProjectMounts): void {
   for (const path of missingFolders) mkdirSync(path, { recursive: true })
+}
+
+/** Uploads the large copies that the managers lack. */
+export async function uploadCopies(
+  { client }: Session,
+  { blobs }: ProjectMounts,
+  data: readonly DeployedData[],
+): Promise<void> {
+  for (const { name, needsUpload } of data) {
+    const blob = needsUpload === true ? blobs.get(name) : undefined
+    if (blob) await client.uploadBlob(blob.digest, Readable.from(zstdCompressSync(blob.content)))
+  }
 }
 
 /** Finds the id of the node on which the project's folder lies, or null, and whether the caller is a releaser. */

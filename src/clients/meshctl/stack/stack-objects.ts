@@ -86,9 +86,8 @@ export async function putData(
       const what = `some services did not get the new version of the ${kind} ${name}`
       throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
     }
-    return [
-      { kind, name, storedName: result.Name, id: result.ID, outcome: result.Outcome, isForeign },
-    ]
+    const version = { storedName: result.Name, id: result.ID, outcome: result.Outcome }
+    return [{ kind, name, ...version, isForeign, needsUpload: result.NeedsUpload === true }]
   }
 
   const results: DeployedData[] = []

@@ -11,6 +11,7 @@ import {
   wasPrunedToday,
   type TargetSnapshot,
 } from '#model/backup/retention.ts'
+import { copyBlobsOf } from '#model/secrets/stored-copy.ts'
 import { maxMissingBackups, maxRemovedBackups, type RunResult } from '#model/backup/run-record.ts'
 import { backupsOfCommonRuns } from '#model/volumes/common-run.ts'
 import { dataRemedies } from '#model/remedies.ts'
@@ -84,7 +85,7 @@ async function withImages(
   result: RunResult,
   context: BackupContext,
 ): Promise<RunResult> {
-  const wanted = blobsOf(neededImagesOf(context.catalog()))
+  const wanted = [...blobsOf(neededImagesOf(context.catalog())), ...copyBlobsOf(context.catalog())]
   if (wanted.length === 0) return result
   const statesAtMs = item.Backups.map(({ AtMs }) => AtMs)
   const backup = { wanted, statesAtMs, clusterId: context.clusterId }

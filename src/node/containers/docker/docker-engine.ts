@@ -65,7 +65,8 @@ import { ResolvConfFiles, withEngineDns, withOverlayDns } from './resolv-conf.ts
 import { ScopedNetworks } from './scoped-networks.ts'
 import { TaskBridge, type TaskBridgeDeps } from './task-bridge.ts'
 import type { Mount } from '#model/container-spec.ts'
-import { openProjectVolumes, requireVolumeOptions } from './volume-options.ts'
+import { createProjectFiles, prepareProjectVolumes } from './project-data.ts'
+import { requireVolumeOptions } from './volume-options.ts'
 
 /** Selects the engine, and the node whose containers are managed on it. */
 export interface DockerEngineOptions extends ContainerOwner {
@@ -264,6 +265,7 @@ export class DockerEngine implements ContainerEngine {
     await requireVolumeOptions(this.volumes, request.settings.Mounts ?? [])
     request = { ...request, image: await this.#images.ensure(request, observer) }
     await this.volumes.anonymous.check(request)
+    await createProjectFiles(request.settings.Mounts ?? [], this.#idOffsets)
     request = { ...request, logDriver: await this.#logRotation.driverFor(request) }
     if (this.#deps.relay !== undefined) {
       request = withoutInheritedIdentities(request, await this.#images.labelsOf(request.image))
@@ -305,7 +307,8 @@ export class DockerEngine implements ContainerEngine {
     await this.#calls.run((signal) => this.#requireAccepting(signal))
     await this.volumes.anonymous.refresh(info)
     await this.volumes.files?.beforeStart(info)
-    await openProjectVolumes(this.volumes, (info.HostConfig.Mounts ?? []) as readonly Mount[])
+    const mounts = (info.HostConfig.Mounts ?? []) as readonly Mount[]
+    await prepareProjectVolumes(this.volumes, mounts, this.#idOffsets)
 
     // A network is pruned even if containers wait to start on it.
     const network = attachmentsOf(info)[0]?.network ?? info.HostConfig.NetworkMode

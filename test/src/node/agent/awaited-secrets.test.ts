@@ -32,5 +32,5 @@ test('a task of a restarted worker waits until a manager has sent its secret', a
 test('a silent engine gives no verdict on the folder for secrets', async () => {
   const engine = { describe: () => Promise.reject(engineFault('engine/unreachable', 'timeout')) }
   const options = { parent: '/dev/shm', node: 'n1', engine, catalog: () => Catalog.empty, log }
-  assert.equal(await new SecretsDir(options).check(), null)
+  assert.equal(await new SecretsDir({ ...options, readBlob: () => assert.fail() }).check(), null)
 })

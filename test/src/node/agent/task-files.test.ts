@@ -125,6 +125,7 @@ function dirIn(t: TestContext, { canMount = true, node = 'n1', parent = '' } = {
     node,
     engine,
     catalog: () => source.catalog,
+    readBlob: () => assert.fail('no copy is that large'),
     log: silentLog,
   })
   const deliver = async (taskId: string) => {
