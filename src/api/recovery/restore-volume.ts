@@ -1,6 +1,7 @@
 // `POST /mesh/volumes/{reference}/restore`: returns a volume to one of its copies, or to no data.
 import * as z from 'zod'
 import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
+import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { stackOfService } from '#model/service.ts'
@@ -81,7 +82,9 @@ export async function restoreVolume(
 
     const scope = scopeOf(context, view, request.reference, wanted)
     if (route === 'failover') requireLostHome(view, scope)
-    const chosen = await chooseSources(context, view, scope, wanted, route === 'failover')
+    const isByTime = route === 'failover' && parseRfc3339(wanted.At ?? '') !== null
+    const searched = isByTime ? asPartOfStack(scope) : scope
+    const chosen = await chooseSources(context, view, searched, wanted, route === 'failover')
     if (!scope.isRenamed) for (const source of chosen.sources) rejectDump(view, source)
     if (route === 'restore') chosen.warnings.push(...warnOfOtherVolumes(view, scope))
     const { plan, bodies } = prepareRestore(context, view, scope, wanted, chosen)
@@ -96,6 +99,12 @@ export async function restoreVolume(
     return { ...plan, ...(transfer && { TransferID: transfer.Id }) }
   })
   sendJson(request, 200, response)
+}
+
+/** Names the stack of a task, so that a time selects the same run for each of the stack's tasks. */
+function asPartOfStack(scope: RestoreScope): RestoreScope {
+  const [stack] = scope.group.users.flatMap(({ service }) => stackOfService(service) ?? [])
+  return stack === undefined ? scope : { ...scope, stack }
 }
 
 function requireLostHome(
