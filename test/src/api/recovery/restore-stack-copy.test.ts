@@ -44,7 +44,7 @@ async function startShop() {
       }
     }
     const args = ['volume', 'restore', 'shop', '--as', copy, '--yes']
-    return { ...(await meshctl(socketPath, args, { onSleep })), restored }
+    return { ...(await meshctl(socketPath, args, { onSleep })), restored: restored.toSorted() }
   }
 
   cluster.addTarget('offsite')
