@@ -196,8 +196,8 @@ function Tiles({ tasks, isDense }: { tasks: readonly TaskSummary[]; isDense: boo
   )
 }
 
-/** The characters that a tile keeps of a long name's end, where the services of a stack and their slots differ. */
-const keptTailLength = 10
+/** The characters that a tile shows of a long name's end, where the services of a stack and their slots differ. */
+const shownTailLength = 10
 
 type TileProps = Record<'id' | 'service' | 'name' | 'slot' | 'state' | 'class', string> & {
   readonly isTabStop: boolean
@@ -223,7 +223,7 @@ class Tile extends Component<TileProps> {
         aria-label={description}
         tabIndex={isTabStop ? 0 : -1}
       >
-        {name !== '' && <Elided text={name + slot} tailLength={keptTailLength} />}
+        {name !== '' && <Elided text={name + slot} tailLength={shownTailLength} />}
       </a>
     )
   }
