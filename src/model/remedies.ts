@@ -57,10 +57,6 @@ const bindHints = {
   readManual: 'see `man 2 bind` for this error',
 } as const
 
-/** Words a label that selects a mount. A node's error does not say where a container has the mount. */
-const setLabel = (label: string): string =>
-  `set \`${label}: PATH\` in deploy.labels, with its path in the container`
-
 /** The hints for an error of a backup, a restore or a move. */
 const dataHints = {
   seeDoctor: 'see `meshctl doctor`',
@@ -71,9 +67,11 @@ const dataHints = {
   createSource: 'create it, or mount its disk',
   createFolder: 'create it; or use --as',
   emptyFolder: 'stop the service, and move the files away; or use --as',
-  includeParent: `mount the folder that holds it, or ${setLabel('mesh.backup.exclude')}`,
-  exclude: setLabel('mesh.backup.exclude'),
-  decideOnSize: `to back it up, ${setLabel('mesh.backup.include')}; mesh.backup.exclude leaves it out`,
+  includeParent:
+    'mount the folder that holds it, or set `mesh.backup.exclude: PATH` in deploy.labels, with its path in the container',
+  exclude: 'set `mesh.backup.exclude: PATH` in deploy.labels, with its path in the container',
+  decideOnSize:
+    'to back it up, set `mesh.backup.include: PATH` in deploy.labels, with its path in the container; mesh.backup.exclude leaves it out',
   pause: 'set mesh.backup.method=pause',
   pauseOrDump: 'set mesh.backup.method=pause, or mesh.backup.dump',
   avoidPause: 'set mesh.backup.dump, or mesh.backup.method=stop or live',
