@@ -386,6 +386,15 @@ test('a backup whose check cannot run after the removal of its service is not ma
   assert.equal(home.cluster.repository('data').Backups[0]?.VerifiedAtMs, undefined)
 })
 
+test('the backup of a deleted volume passes its trial restore', async () => {
+  await using home = await startHome({ 'mesh.backup.method': 'live' })
+  await home.run()
+  rmSync(home.paths.directory, { recursive: true })
+  assert.equal((await home.run('verify')).Result, 'succeeded')
+  assert.ok(home.cluster.repository('data').Backups[0]?.VerifiedAtMs)
+  assert.equal(existsSync(home.paths.directory), false)
+})
+
 test('a trial restore that would fill the disk does not start', async () => {
   await using home = await startHome({ 'mesh.backup.method': 'live' })
   await home.run()

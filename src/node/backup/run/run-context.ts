@@ -1,5 +1,6 @@
 // What the steps of a run share.
 import { createHash } from 'node:crypto'
+import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
@@ -101,6 +102,9 @@ export const stepDeadline = (
 /** The folder that holds the scratch folders of all bind mounts. */
 export const bindScratchRoot = (dataRoot: string): string => join(dataRoot, 'meshd-backup')
 
+const detachedScratchRoot = (dataRoot: string, source: string): string =>
+  join(bindScratchRoot(dataRoot), createHash('sha256').update(source).digest('hex'))
+
 /**
  * The folder that holds the scratch folders of runs. That of a volume is beside its data.
  *
@@ -108,7 +112,7 @@ export const bindScratchRoot = (dataRoot: string): string => join(dataRoot, 'mes
  */
 export const scratchRoot = (dataRoot: string, source: string): string =>
   source.startsWith('/')
-    ? join(bindScratchRoot(dataRoot), createHash('sha256').update(source).digest('hex'))
+    ? detachedScratchRoot(dataRoot, source)
     : join(volumePaths(dataRoot, source).directory, 'backup')
 
 /** The folder of a volume's copy, which may outlast its run. */
@@ -125,12 +129,16 @@ export async function createScratch(
   volume: string,
   name: 'staged' | 'restored',
 ): Promise<string> {
-  const root = scratchRoot(await requireEngine(context).volumes.dataRoot(), volume)
+  const dataRoot = await requireEngine(context).volumes.dataRoot()
+  // The backup of a deleted volume is tried too.
+  const hasDirectory =
+    !volume.startsWith('/') && existsSync(volumePaths(dataRoot, volume).directory)
+  const root = (hasDirectory ? scratchRoot : detachedScratchRoot)(dataRoot, volume)
   const remove = (): Promise<void> => removeTree(root)
   await remove()
   context.scope.defer(remove)
   // With `userns-remap`, an unprivileged user mounts a trial restore.
-  if (volume.startsWith('/')) await mkdir(dirname(root), { mode: 0o711, recursive: true })
+  if (!hasDirectory) await mkdir(dirname(root), { mode: 0o711, recursive: true })
   await mkdir(root, { mode: 0o711 })
   await mkdir(join(root, name), { mode: 0o700 })
   return join(root, name)
