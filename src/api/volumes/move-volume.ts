@@ -2,10 +2,12 @@ import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { nodeById, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { adviseRestore } from '#model/volumes/advice.ts'
 import { isNodeStarting } from '#model/volumes/copies.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { describeOperation, findRefusing } from '#model/volumes/operations.ts'
 import { cancelledError, type MoveStarted } from '#model/volumes/transfer-report.ts'
 import {
@@ -78,7 +80,11 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
     nodeById(view.catalog, id) === undefined || nodeState(findNode(view, id, id), view) === 'down'
 
   const immovable = findImmovable(view.observed, volume)
-  if (immovable !== null) refuse(immovable)
+  if (immovable !== null) {
+    const path = quoteShellWord(name)
+    const byBackup = `stop its services, then run meshctl backup run ${path} and meshctl volume restore ${path} --node ${target}`
+    refuse(immovable, isKeptFolder(name) ? byBackup : undefined)
+  }
   const other = findRefusing('move', volume)
   if (other !== undefined && other.kind !== 'setup') {
     const why =

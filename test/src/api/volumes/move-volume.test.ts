@@ -74,6 +74,13 @@ test('a move is refused if a node is down, and for a volume that is tied to a di
   assert.match(await refusal(), /tied to \/srv/)
 })
 
+test('the refusal to move a folder names the way by a backup', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, '/srv/app.db')
+  const { err } = await cluster.meshctl('volume', 'move', '/srv/app.db', 'n3')
+  assert.match(err, /^try: stop its services, .* volume restore \/srv\/app\.db --node n3$/m)
+})
+
 const stay = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'it is too large' } })
 
 test('a drain waits for the leader, and warns of a volume that stays', async () => {
