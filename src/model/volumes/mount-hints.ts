@@ -40,7 +40,8 @@ export function howToMount(source: string, path: string): string {
   if (source.startsWith('/')) return line(plainPath(source))
 
   const name = source.includes('{{') ? `'${source}'` : source
-  const key = volumeKeyOf('kept', target)
+  // The hints for two volumes must not share a key, although both may be mounted at a `/data`.
+  const key = ['kept', ...(source.replaceAll(/\{\{.*?\}\}/g, 'each').match(/\w+/g) ?? [])].join('-')
   return `${line(key)}, and \`${key}: {name: ${name}}\` in the file's volumes`
 }
 

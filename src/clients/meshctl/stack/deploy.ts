@@ -83,7 +83,7 @@ export async function deployStack(
   const hasChanges = printPlan(request, plan, mountLines)
   const risks = [
     ...loaded.mounts.risks,
-    ...(await findSwapRisks(session, stack.name, plan, state.services)),
+    ...(await findSwapRisks(session, stack.name, plan, state.services, { prunes })),
     ...(await findPortRisks(session, stack, plan, state)),
   ]
   const style = { listsOn: 'out', risks } as const

@@ -16,8 +16,9 @@ export async function findSwapRisks(
   stack: string,
   plan: StackPlan,
   deployed: readonly DeployedService[],
+  options: { readonly prunes: boolean },
 ): Promise<NamedRisk[]> {
-  const parted = findPartedMounts(plan, deployed)
+  const parted = findPartedMounts(plan, deployed, options)
   if (parted.length === 0) return []
 
   const [volumes, { node }] = await Promise.all([

@@ -82,6 +82,38 @@ test("an image's volume that is mounted under the stack's prefix is a risk", asy
   assert.deepEqual(sources(), [name])
 })
 
+test('the hints for two volumes at a `data` can both be followed', async (t) => {
+  const { deploy, giveHome, sources } = await setUp(t)
+  const deployWith = (pg: string, kv: string) =>
+    deploy({ volumes: [`${pg}:/pg/data`, `${kv}:/data`] }, { [pg]: {}, [kv]: {} })
+  await succeeded(deployWith('pg', 'kv'))
+  for (const name of ['s_pg', 's_kv']) await giveHome(name)
+
+  const { err } = await deployWith('pg2', 'kv2')
+  const pasted = err.split('to keep the data,').slice(1).map(pastedFrom)
+  const volumes = pasted.flatMap(([service]) => Object.values(service).flat())
+  await succeeded(deploy({ volumes }, Object.assign({}, ...pasted.map(([, it]) => it))))
+  assert.deepEqual(sources()?.toSorted(), ['s_kv', 's_pg'])
+})
+
+test('a pruned service leaves its data to its new name only by the hint', async (t) => {
+  const { deploy, deployFile, giveHome, keepVolumeOfImage } = await setUp(t)
+  await succeeded(deploy({ volumes: ['data:/data'] }, { data: {} }))
+  await giveHome('s_data')
+  await keepVolumeOfImage('/sites')
+  const replaceBy = (pg: object, volumes: object) =>
+    deployFile({ services: { pg: { image: 'db:2', ...pg } }, volumes }, '--prune', '--dry-run')
+
+  const both = await replaceBy({ volumes: ['pg:/data'] }, { pg: {} })
+  assert.match(both.err, /s_pg would find s_pg, .* stay behind in s_data \(risk/)
+  await succeeded(replaceBy({ image: 'other:1', volumes: ['pg:/data'] }, { pg: {} }))
+
+  const { code, err } = await replaceBy({ volumes: ['data:/data'] }, { data: {} })
+  assert.notEqual(code, 0)
+  assert.match(err, /s_pg would find nothing at \/sites/)
+  await succeeded(replaceBy(...pastedFrom(err)))
+})
+
 test('a renamed folder is a risk, unless its files have moved too', async (t) => {
   const { root, deploy, giveHome, sources } = await setUp(t)
   mkdirSync(join(root, 'data'))
