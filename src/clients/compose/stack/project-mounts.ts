@@ -30,6 +30,8 @@ export interface MountFacts {
   /** The names of the cluster's volumes. They outlive their stack. */
   readonly volumes: ReadonlySet<string>
   readonly kindOf: (path: string) => LocalKind
+  /** Whether a file is a SQLite database. */
+  readonly isDatabase: (path: string) => boolean
   /** Returns the owner and the mode for an empty file. `user` is that of a service which writes to it. */
   readonly accessForFile: (path: string, user: string | undefined) => FileAccess
   /** Returns the value of `projectFoldersLabel` for an empty or missing folder. */
@@ -257,7 +259,7 @@ function findSourceInParent(
 function chooseNewSource(
   each: UndecidedPath,
   project: ComposeProject,
-  { isOnNode, deployed, accessForFile }: MountFacts,
+  { isOnNode, deployed, accessForFile, isDatabase }: MountFacts,
 ): MountSource | string {
   const { path, relative, local, isWritten } = each
   const name = nameForPath(project.name, relative)
@@ -273,6 +275,9 @@ function chooseNewSource(
   if (local === 'empty-file' && isWritten && !wasShipped) {
     const access = accessForFile(path, writingUserOf(each, project))
     return { kind: 'node', path: projectFilePath(name, relative, access), isNew: true }
+  }
+  if (local === 'file' && isWritten && !wasShipped && isDatabase(path)) {
+    return `${relative} is a writable SQLite database, but the nodes cannot see it; add :ro to ship a copy with each deploy, mount an empty file to start empty, or copy the project to a node and deploy it there`
   }
   if (isFile(each) || !isWritten) return { kind: 'copy', name, isNew: true }
   if (local !== 'folder') return { kind: 'volume', name, isNew: true }

@@ -1,5 +1,5 @@
 // Tells what a project has at the paths that it mounts, and describes those that are empty.
-import { lstatSync, statSync, type Stats } from 'node:fs'
+import { closeSync, lstatSync, openSync, readSync, statSync, type Stats } from 'node:fs'
 import type { FileAccess } from '#model/project-data.ts'
 import {
   bytePathOf,
@@ -28,6 +28,20 @@ export function localKindOf(path: string): LocalKind {
     return listEmptyFolders(path) === null ? 'folder' : 'empty'
   } catch {
     return 'special'
+  }
+}
+
+const sqliteHeader = Buffer.from('SQLite format 3\0')
+
+/** Whether a file is a SQLite database. One that cannot be read is left to fail where it is packed. */
+export function isDatabase(path: string): boolean {
+  const header = Buffer.alloc(sqliteHeader.length)
+  try {
+    using opened = new DisposableStack()
+    readSync(opened.adopt(openSync(path, 'r'), closeSync), header)
+    return header.equals(sqliteHeader)
+  } catch {
+    return false
   }
 }
 

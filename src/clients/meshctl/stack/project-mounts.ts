@@ -30,7 +30,7 @@ import { serviceName } from '../../compose/stack/swarm-limits.ts'
 import type { NamedRisk } from '../access/risk-texts.ts'
 import { escapeLine } from '../output/control-characters.ts'
 import type { Session } from '../session/session.ts'
-import { accessForFile, localKindOf, packEmptyFolder } from './local-paths.ts'
+import { accessForFile, isDatabase, localKindOf, packEmptyFolder } from './local-paths.ts'
 import { packPath } from './shipped-files.ts'
 
 /** What a deploy has yet to show and to do for the `./` mounts of its project. */
@@ -62,6 +62,7 @@ export async function resolveProjectMounts(
     ...cluster,
     isOnNode: node !== null,
     kindOf: localKindOf,
+    isDatabase,
     accessForFile,
     packEmptyFolder,
   }

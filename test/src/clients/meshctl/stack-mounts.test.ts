@@ -15,6 +15,7 @@ import {
 import { connect, createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { buffer } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import { homeConstraintsOf, projectNodeOf } from '#model/deploy-notes.ts'
@@ -322,6 +323,19 @@ test('an empty writable file becomes a file of the node, and stays that', async 
     const { out, err } = await deploy(folder, mounts)
     assert.deepEqual([out, err], ['no changes\n', ''])
   }
+})
+
+test('a writable SQLite file with rows stops a deploy from a laptop', async (t) => {
+  const { write, deploy, mountsOf, serviceOf } = await setUp(t)
+  using database = new DatabaseSync(write('laptop/app.db', ''))
+  database.exec('create table orders(n)')
+
+  const { code, err } = await deploy('laptop', { a: ['./app.db:/app.db'] })
+  assert.deepEqual([code === 0, serviceOf('a')], [false, undefined])
+  assert.match(err, /\.\/app\.db is a writable SQLite database/)
+
+  await succeeded(deploy('laptop', { a: ['./app.db:/app.db:ro'] }))
+  assert.deepEqual(mountsOf('a'), ['copy:/app.db'])
 })
 
 test('stack rm says where each piece of data stays', async (t) => {
