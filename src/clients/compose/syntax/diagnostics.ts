@@ -7,7 +7,7 @@ export type { SourcePosition }
 export interface Diagnostic extends SourcePosition {
   readonly message: string
   /** Marks the warnings that a caller treats apart. */
-  readonly kind?: 'unset-variable' | 'dot-env'
+  readonly kind?: 'unset-variable' | 'difference' | 'dot-env'
 }
 
 /**
@@ -61,7 +61,11 @@ export class Diagnostics {
   }
 
   /** Warns of a value that `docker stack` accepts with another meaning. */
-  warnOfDifference(at: SourcePosition, message: string, kind?: Diagnostic['kind']): void {
+  warnOfDifference(
+    at: SourcePosition,
+    message: string,
+    kind: Diagnostic['kind'] = 'difference',
+  ): void {
     if (this.#omitsDifferences) return
     this.warn(at, `${message}; choose with --compat swarm or compose`, kind)
   }

@@ -3,13 +3,14 @@ import { existsSync } from 'node:fs'
 import { setFlagsFromString } from 'node:v8'
 import { stringify } from 'yaml'
 import { deployNumberOf } from '#model/deploy-mark.ts'
+import { hasChosen } from '#model/deploy-notes.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { loadProject } from '../../compose/load.ts'
 import { printProject, type ComposeProject } from '../../compose/project.ts'
 import type { ReadFile } from '../../compose/read-file.ts'
 import { toBuilds, type ImageBuild } from '../../compose/stack/builds.ts'
 import { toStack, type Stack } from '../../compose/stack/stack.ts'
-import { Diagnostics, formatDiagnostic } from '../../compose/syntax/diagnostics.ts'
+import { Diagnostics, formatDiagnostic, type Diagnostic } from '../../compose/syntax/diagnostics.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import { oneOf } from '../flags/value-parsers.ts'
@@ -87,18 +88,28 @@ export async function loadStack(
     mounts: resolved.mounts,
   }
 
-  // That `.env` is read can surprise only a user whose stack was deployed without that file.
-  const { errors, warnings: all } = diagnostics
-  const others = all.filter(({ kind }) => kind !== 'dot-env')
-  const readsDotEnv = others.length < all.length
-  const warnings = readsDotEnv && stack && (await isFromDocker(client, stack)) ? all : others
+  const { errors } = diagnostics
+  const warnings = await withoutKnownDifferences(client, stack?.name, diagnostics.warnings)
   return { ...orFail(io, { errors, warnings }, stack), builds }
 }
 
-/** Whether a stack exists without the mark of meshctl's deploys, as after `docker stack deploy`. */
-async function isFromDocker(client: Session['client'], { name }: Stack): Promise<boolean> {
-  const services = await client.services({ label: [`${namespaceLabel}=${name}`] })
-  return services.length > 0 && services.every(({ Spec }) => deployNumberOf(Spec) === 0)
+/**
+ * Leaves out the differences from `docker stack` that cannot surprise: all of them once meshctl has deployed the
+ * stack as Compose reads it, and that `.env` is read unless the stack is from `docker stack deploy`.
+ */
+async function withoutKnownDifferences(
+  client: Session['client'],
+  stack: string | undefined,
+  warnings: readonly Diagnostic[],
+): Promise<readonly Diagnostic[]> {
+  const others = warnings.filter(({ kind }) => kind !== 'difference' && kind !== 'dot-env')
+  if (stack === undefined || others.length === warnings.length) return warnings
+
+  const services = await client.services({ label: [`${namespaceLabel}=${stack}`] })
+  const marked = services.filter(({ Spec }) => deployNumberOf(Spec) !== 0)
+  if (services.length > 0 && marked.length === 0) return warnings
+  const followsCompose = marked.length > 0 && !marked.some(({ Spec }) => hasChosen(Spec, 'swarm'))
+  return followsCompose ? others : warnings.filter(({ kind }) => kind !== 'dot-env')
 }
 
 const diagnosticsFor = (flags: FlagValues): Diagnostics =>

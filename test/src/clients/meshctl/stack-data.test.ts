@@ -145,6 +145,18 @@ test('the plan says what a new image and the cache label do to a VOLUME', async 
   assert.match(await planOf({ deploy: { labels } }), /image's files in \/html; .* stay in volume/)
 })
 
+test('a difference from docker stack is told until the stack follows Compose', async (t) => {
+  const { root, deploy } = await setUp(t)
+  writeFileSync(join(root, 'db.env'), "KEY='a b'\n")
+  const warningsOf = async (...flags: string[]) =>
+    (await succeeded(deploy({ env_file: 'db.env' }, {}, ...flags))).err
+
+  assert.match(await warningsOf('--dry-run'), /docker stack takes/)
+  await warningsOf('--compat=swarm')
+  assert.match(await warningsOf(), /docker stack takes/)
+  assert.doesNotMatch(await warningsOf(), /warning/)
+})
+
 const fileOf = (image: string) => ({
   services: {
     web: { image, volumes: ['html:/html:z', '/usr/local/src/wiki:/wiki:Z'] },
