@@ -211,7 +211,7 @@ function explainIncompleteRun(
   later: ReadonlySet<Backup>,
 ): string[] {
   const [newest] = [...later].toSorted((left, right) => right.AtMs - left.AtMs)
-  if (newest === undefined || newest.ID === chosen.ID) return []
+  if (newest === undefined || newest.AtMs <= chosen.AtMs || newest.ID === chosen.ID) return []
   return [
     `${name} has a newer backup of ${formatRfc3339(newest.AtMs)}, but that run is not complete; \`meshctl volume restore ${name} --at ${newest.ID}\` takes it`,
   ]
@@ -357,7 +357,9 @@ export async function chooseBackup(
   const isById = At !== undefined && parseRfc3339(At) === null
   const judged = takesCompleteRun(query) ? listings : []
   const byVolume = [...Map.groupBy(judged, ({ repository }) => repository.Volume?.ID).values()]
-  const later = new Set(byVolume.flatMap((it) => backupsAfterCompleteRun(view, it, matches)))
+  // Each target is also judged alone, because the one that has a run in full may be lost.
+  const sets = [...byVolume, ...judged.map((it) => [it])]
+  const later = new Set(sets.flatMap((it) => backupsAfterCompleteRun(view, it, matches)))
   const isChoosable = (it: Backup): boolean => matches(it) && !later.has(it)
   const picks = listings.map((listing) => ({ ...listing, ...pick(listing, isChoosable, isById) }))
 

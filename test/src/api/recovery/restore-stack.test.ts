@@ -166,6 +166,31 @@ test('a restore takes the newest complete run, also with an unchanged volume and
   assert.deepEqual((await cluster.restore(['--at', '6h'])).snapshots, ['aaaaaaaa', 'cccccccc'])
 })
 
+test('a run that is complete only on a lost target does not count on the other', async () => {
+  await using cluster = await startStack()
+  const { mesh } = cluster.api
+  const [first, second] = [30, 5].map((hours) => snapshotOf('0', hours).timeMs)
+  const lists = {
+    files: [inRun('b', second), inRun('a', first)],
+    rows: [inRun('c', first)],
+  }
+  for (const it of repositoriesOf(mesh.view().catalog)) {
+    const Backups = lists[it.Volume?.Name as keyof typeof lists]
+    mesh.apply([updateRepository(mesh.view().catalog, { ...it, Backups })])
+  }
+  cluster.targets.get('s3:host/offsite/volume-rows-rows0000')?.pop()
+  cluster.addTarget('other')
+  cluster.addBackups('other', 'files', null, { Backups: [inRun('e', second)] })
+  cluster.addBackups('other', 'rows', null, { Backups: [inRun('f', second)] })
+  assert.deepEqual((await cluster.restore()).snapshots, ['aaaaaaaa', 'cccccccc'])
+
+  cluster.targets.set('s3:host/other/volume-files-files000', [snapshotOf('e', 5)])
+  cluster.targets.set('s3:host/other/volume-rows-rows0000', [snapshotOf('f', 5)])
+  const { snapshots, out, err } = await cluster.restore()
+  assert.deepEqual(snapshots, ['eeeeeeee', 'ffffffff'])
+  assert.doesNotMatch(out + err, /not complete/)
+})
+
 test("a volume's name selects the dump beside it, and a restore still takes the files", async () => {
   await using cluster = await startStack()
   const dump = { ...snapshotOf('e', 1, 'dump'), content: Buffer.from('insert') }
