@@ -76,7 +76,7 @@ async function takeOver(
   const found = await readState(context, context.localView(), wanted)
   const plan = {
     ...describeState(context, found),
-    ...planTakeover(context, found.saved),
+    ...planTakeover(context, found.saved, found.target.Name),
     ...(found.Warnings.length > 0 && { Warnings: found.Warnings }),
     IsResumed: false,
     MissingNodes: [],
@@ -114,7 +114,7 @@ async function recoverOnManager(
   const isWritten = IsResumed && backupTargetByName(view.catalog, target.Name) !== undefined
   const formerNodes = formerNodesOf(view.catalog, snapshot)
   // One that was removed after the first attempt stays removed.
-  let Volumes = lostVolumesOf(view, snapshot, formerNodes).filter(
+  let Volumes = lostVolumesOf(view, snapshot, formerNodes, target.Name).filter(
     ({ ID }) => !isWritten || view.catalog.get('volume', ID) !== undefined,
   )
 
@@ -151,7 +151,7 @@ async function recoverOnManager(
 
     // The constraints are known only now that the services are restored.
     const written = await context.linearizableView()
-    const waiting = lostVolumesOf(written, snapshot, formerNodes)
+    const waiting = lostVolumesOf(written, snapshot, formerNodes, target.Name)
     Mounts = lostMountsOf(written)
     Volumes = Volumes.flatMap((volume) => waiting.find(({ ID }) => ID === volume.ID) ?? [])
     if (!wanted.IsDrill) await write(({ catalog }) => planReceivers(catalog, node.clusterId))

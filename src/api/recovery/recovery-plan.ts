@@ -1,6 +1,7 @@
 // Adapts the backup of a lost cluster's state to the new cluster that is to continue it.
 import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
 import { certificatesIn, parseS3Credentials } from '#model/backup/address.ts'
+import { backupsOfCompleteRuns } from '#model/backup/complete-runs.ts'
 import { epochFolder, foldersOf, lastBackupOf, repositoryKind } from '#model/backup/repository.ts'
 import {
   backupTargetByName,
@@ -245,23 +246,55 @@ export function planLabels(catalog: CatalogReader, formerNodes: readonly FormerN
   })
 }
 
+/**
+ * Returns the time of the backup that each volume can count on, by its id. An operator gives up the lost cluster
+ * on these times, so they leave out incomplete runs, and the targets on lost machines.
+ *
+ * @param reached - The name of the target that the recovery reads.
+ * @param isAtHand - Whether the recovery has the disk of a node of the lost cluster.
+ */
+export function backupTimesOf(
+  snapshot: ClusterSnapshot,
+  reached: string,
+  isAtHand: (node: string) => boolean,
+): Map<string | undefined, string | undefined> {
+  const readable = bodiesOf(snapshot, targetKind)
+    .filter(({ Name, StoreNode }) => Name === reached || !StoreNode || isAtHand(StoreNode))
+    .map(({ Name }) => Name)
+  const all = bodiesOf(snapshot, repositoryKind).filter(({ Target }) => readable.includes(Target))
+  const complete = backupsOfCompleteRuns(all)
+
+  return new Map(
+    [...Map.groupBy(all, ({ Volume }) => Volume?.ID)].map(([id, repositories]) => {
+      const ofCompleteRuns = repositories.map((it) => ({
+        ...it,
+        Backups: it.Backups.filter((backup) => complete.has(backup)),
+      }))
+      const backup = lastBackupOf(ofCompleteRuns) ?? lastBackupOf(repositories)
+      return [id, backup && formatRfc3339(backup.AtMs)]
+    }),
+  )
+}
+
 /** Lists the volumes of the snapshot that have no node yet. */
 export function lostVolumesOf(
   view: ClusterView,
   snapshot: ClusterSnapshot,
   formerNodes: readonly FormerNode[],
+  target: string,
 ): LostVolume[] {
   const { catalog } = view
-  const repositories = bodiesOf(snapshot, repositoryKind)
+  const successorOf = (node: string | null) => formerNodes.find(({ id }) => id === node)?.successor
+  const times = backupTimesOf(snapshot, target, (node) => successorOf(node) !== undefined)
   return objectsOf(snapshot, 'volume').flatMap((saved) => {
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []
-    const successor = formerNodes.find(({ id }) => id === volume.Home)?.successor
+    const successor = successorOf(volume.Home)
     const survivor = survivorOf(view, saved.id, { ...volume, IsRestored: true })
-    const backup = lastBackupOf(repositories.filter(({ Volume }) => Volume?.ID === saved.id))
+    const BackupAt = times.get(saved.id)
     return {
       ID: saved.id,
-      ...(backup && { BackupAt: formatRfc3339(backup.AtMs) }),
+      ...(BackupAt && { BackupAt }),
       Name: volume.Name,
       ...(successor && { NodeID: successor.id }),
       ...(survivor && { FoundOn: survivor.node.name }),

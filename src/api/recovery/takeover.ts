@@ -1,10 +1,8 @@
 // What a recovery does because it runs on a machine that has outlived the lost cluster.
 import { signSuccession } from '#mesh/identity/succession.ts'
 import type { Change } from '#mesh/catalog/types.ts'
-import { lastBackupOf, repositoryKind } from '#model/backup/repository.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { clusterOf, updateCluster } from '#model/cluster/cluster.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { listOf, namesOf } from '#model/formats/words.ts'
 import { managersOf, nodeById, nodesOf } from '#model/node.ts'
 import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
@@ -18,7 +16,7 @@ import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { bodiesOf, objectsOf } from './recovery-plan.ts'
+import { backupTimesOf, bodiesOf, objectsOf } from './recovery-plan.ts'
 
 /** Longest wait for this node's report of the volumes that it had. It reports none that it lacks. */
 const maxReportWaitMs = 10_000
@@ -71,6 +69,7 @@ const isUp = ({ observed }: ClusterView, id: Parameters<typeof presenceOf>[1]): 
 export function planTakeover(
   context: ApiContext,
   snapshot: ClusterSnapshot,
+  target: string,
 ): Required<Pick<RecoveryPlan, 'Takeover' | 'Volumes'>> {
   const view = context.localView()
   const { self, clusterId } = context.deps.node
@@ -83,13 +82,12 @@ export function planTakeover(
   }
 
   const survivors = nodesOf(view.catalog).filter(({ id }) => id === self || isUp(view, id))
-  const repositories = bodiesOf(snapshot, repositoryKind)
+  const times = backupTimesOf(snapshot, target, (node) => node === self)
   const Volumes = objectsOf(snapshot, 'volume').flatMap((saved): LostVolume[] => {
     const { Name, Home } = typedBody('volume', saved)
     if (Home === null) return []
     const home = survivors.find(({ id }) => id === Home)
-    const backup = lastBackupOf(repositories.filter(({ Volume }) => Volume?.ID === saved.id))
-    const BackupAt = backup && formatRfc3339(backup.AtMs)
+    const BackupAt = times.get(saved.id)
     return [
       { ID: saved.id, Name, ...(BackupAt && { BackupAt }), ...(home && { FoundOn: home.name }) },
     ]

@@ -181,6 +181,26 @@ test('a recovery passes over a newer state whose data is damaged, and says so', 
   assert.equal((await cluster.recover({ ...request, Confirmed: 'bbbbbbbb' })).status, 400)
 })
 
+const backupAt = (AtMs: number, Size: number) => ({
+  ID: `${AtMs}`.padEnd(8, '0'),
+  AtMs,
+  Run: { ID: `${AtMs}`, Size },
+})
+
+test('the plan gives the age of no backup on a lost machine, nor of an incomplete run', async () => {
+  await using cluster = await loseCluster(async (lost) => {
+    const { mesh } = lost.api
+    const Backups = [backupAt(2000, 2), backupAt(1000, 1)]
+    for (const it of repositoriesOf(mesh.view().catalog)) {
+      mesh.apply([updateRepository(mesh.view().catalog, { ...it, Backups })])
+    }
+    lost.addTarget('own', { Address: 'node:n1', StoreNode: lost.node(0), Password: 'other' })
+    lost.addBackups('own', 'data', null, { Backups: [backupAt(3000, 1)] })
+  })
+  const { json } = await cluster.recover({ Address, Password: password })
+  assert.equal(Date.parse((json as RecoveryPlan).Volumes[0]?.BackupAt ?? ''), 1000)
+})
+
 test('a recovery signs that it has taken over, and a drill does not', async () => {
   await using cluster = await loseCluster()
   const statement = () => clusterOf(cluster.catalog())?.body.Succession
