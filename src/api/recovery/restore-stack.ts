@@ -32,6 +32,7 @@ import { snapshotId } from './choose-backup.ts'
 import { prepareRestore, type PreparedRestore } from './prepare-restore.ts'
 import { requireIdle, type RestoreScope, type RestoreSource } from './restore-scope.ts'
 import { chooseSources } from './restore-sources.ts'
+import { prepareInSameRun } from './same-run.ts'
 
 /**
  * Plans the restore of a stack's volumes, and starts it if the request confirms it. If an earlier
@@ -54,12 +55,16 @@ export async function restoreStack(
     throw missing(`stack ${stack} has no volume with a backup`, undefined, hint)
   }
 
-  const parts: PreparedRestore[] = []
-  for (const scope of scopesOf(view, volumes)) {
-    const earlier = parts.flatMap(({ bodies }) => bodies)
-    const part = await preparePart(context, view, stack, { ...scope, planned: earlier }, wanted)
-    if (part !== null) parts.push(part)
-  }
+  const parts = await prepareInSameRun(view, async (timeOf) => {
+    const prepared: PreparedRestore[] = []
+    for (const scope of scopesOf(view, volumes)) {
+      const planned = prepared.flatMap(({ bodies }) => bodies)
+      const request = { ...wanted, At: timeOf(scope) ?? wanted.At }
+      const part = await preparePart(context, view, stack, { ...scope, planned }, request)
+      if (part !== null) prepared.push(part)
+    }
+    return prepared
+  })
   if (wanted.Confirmed !== undefined && parts.length > 0) {
     await context.write(parts.flatMap((part) => startHeld(stack, part)))
   }
