@@ -62,13 +62,22 @@ export async function takeBackups(
   const timeMs = items[0]?.Run.RestorePoint?.AtMs ?? Math.min(context.clock.nowMs(), ...starts)
 
   const upload = async (ofTarget: readonly RunItem[]): Promise<void> => {
+    // The results of the other targets wait too, so a run waits out one outage, and not one for each volume.
+    let isPatient = true
     for (const item of ofTarget) {
       const restic = opened.get(item)
       if (restic === undefined) return
       const data = staged.get(item.Name)
-      const explain = (error: unknown) => explainUpload(item, restic, error)
-      if (data instanceof Error) results.set(item, data)
-      else results.set(item, await store(item, restic, data, timeMs, context).catch(explain))
+      if (data instanceof Error) {
+        results.set(item, data)
+        continue
+      }
+      try {
+        results.set(item, await store(item, restic, data, { timeMs, isPatient }, context))
+      } catch (error) {
+        if (isInterruption(error)) isPatient = false
+        results.set(item, await explainUpload(item, restic, error))
+      }
     }
   }
   await Promise.all(targets.map(upload))
@@ -95,7 +104,7 @@ async function explainUpload(item: RunItem, restic: Restic, error: unknown): Pro
 }
 
 /**
- * Uploads one snapshot unless the target has that data, and repeats that after an interruption.
+ * Uploads one snapshot unless the target has that data, and repeats that after an interruption if `isPatient`.
  *
  * @param data - Absent for the cluster's state.
  */
@@ -103,7 +112,7 @@ async function store(
   item: RunItem,
   restic: Restic,
   data: StagedData | undefined,
-  timeMs: number,
+  { timeMs, isPatient }: { readonly timeMs: number; readonly isPatient: boolean },
   context: BackupContext,
 ): Promise<StoredSnapshot> {
   const { state } = context
@@ -139,7 +148,7 @@ async function store(
           isFault(cause, 'backup/no-repository') ? attempt(true) : Promise.reject(cause),
         )
         .catch((cause) => Promise.reject(outageAsInterruption(cause))),
-    { progress },
+    { progress, ...(!isPatient && { patienceMs: 0 }) },
   )
   const stored = { ID: id.slice(0, 8), AtMs: timeMs, Bytes: bytes }
   if (error !== undefined) return { Result: 'stored', ...stored, Error: error }

@@ -28,3 +28,28 @@ test('an upload waits for a server that restarts, but not for a server that has 
   assert.equal(await resultOf((call) => call === 0), 'failed')
   assert.equal(await resultOf((call) => call > 0), 'failed')
 })
+
+function openByName({ Target }: RunItem) {
+  const call = async () => {
+    if (Target === 'good') return { id: 'a', bytes: 1 }
+    throw new MeshError({ code: 'backup/interrupted', reason: 'no answer' })
+  }
+  return { prepare: call, backupBytes: call, requireCapacity: call }
+}
+
+test('a run waits for a silent target once, and not for each of its repositories', async () => {
+  const clock = new FakeClock(settleMicrotasks)
+  const { signal } = new AbortController()
+  const context = { open: openByName, clock, signal, log, state: { encode: async () => [] } }
+  const items = ['lost', 'lost', 'lost', 'good'].map(
+    (Target) => ({ Target, Run: { ID: 'run', Base: 'b' } }) as RunItem,
+  )
+
+  const startMs = clock.monotonicMs()
+  const ending = takeBackups(items, context as unknown as BackupContext).then((results) => ({
+    results: items.map((it) => (results.get(it) as { Result: string }).Result),
+    minutes: Math.round((clock.monotonicMs() - startMs) / 60_000),
+  }))
+  await clock.run(600_000)
+  assert.deepEqual(await ending, { results: ['failed', 'failed', 'failed', 'stored'], minutes: 2 })
+})
