@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { sleep } from '#test/support/daemon.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
+import { busySeconds } from '#test/support/load/process-cost.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { MeasuredCluster } from './commands/machines.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
@@ -70,8 +71,11 @@ export async function* measureStackCost({
   ): Promise<number> => {
     writeFileSync(file, stackOf(count, ++version))
     const command = commands[verb][side === ours ? 0 : 1]
-    const { clientMs, machinesMs } = await side.measure(`${command}; sleep ${settleSeconds}`)
-    return (clientMs + machinesMs) / 1000
+
+    // A sum over processes would lose the time of each container that ends.
+    const before = busySeconds()
+    await side.run(`${command}; sleep ${settleSeconds}`)
+    return busySeconds() - before
   }
 
   const compareOnce = async (

@@ -78,7 +78,8 @@ export class MachineLoad {
   }
 }
 
-function busySeconds(): number {
+/** The CPU time of the whole computer since its start. */
+export function busySeconds(): number {
   const [line = ''] = readFileSync('/proc/stat', 'utf8').split('\n')
   const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0, steal = 0] = line
     .split(/\s+/)
