@@ -82,7 +82,7 @@ function requireMovable(view: ClusterView, volume: VolumeView, to: NodeView['id'
   const immovable = findImmovable(view.observed, volume)
   if (immovable !== null) {
     const path = quoteShellWord(name)
-    const byBackup = `stop its services, then run meshctl backup run ${path} and meshctl volume restore ${path} --node ${target}`
+    const byBackup = `stop its services, then run meshctl backup run and meshctl volume restore ${path} --node ${target}`
     refuse(immovable, isKeptFolder(name) ? byBackup : undefined)
   }
   const other = findRefusing('move', volume)

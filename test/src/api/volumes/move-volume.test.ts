@@ -78,7 +78,10 @@ test('the refusal to move a folder names the way by a backup', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, '/srv/app.db')
   const { err } = await cluster.meshctl('volume', 'move', '/srv/app.db', 'n3')
-  assert.match(err, /^try: stop its services, .* volume restore \/srv\/app\.db --node n3$/m)
+  assert.match(
+    err,
+    /^try: stop its services, .* backup run and .* restore \/srv\/app\.db --node n3$/m,
+  )
 })
 
 const stay = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'it is too large' } })
