@@ -18,6 +18,7 @@ import {
   encodeControlMessage,
   joinAlpn,
   renewAlpn,
+  successionAlpn,
 } from '#mesh/transport/control/control-protocol.ts'
 import { Libp2pTransport } from '#mesh/transport/libp2p/libp2p-transport.ts'
 import { EncryptedUdp } from '#mesh/transport/udp/encrypted-udp.ts'
@@ -315,6 +316,11 @@ async function controlProbes(node: NodeIdentity): Promise<TlsProbe[]> {
       alpn: renewAlpn,
       payload: encodeControlMessage({ version: 1, certificateRequest, node: node.nodeId }),
     },
+    {
+      port: 2377,
+      alpn: successionAlpn,
+      payload: encodeControlMessage({ clusterId: node.clusterId }),
+    },
   ]
 }
 
@@ -322,7 +328,7 @@ async function controlProbes(node: NodeIdentity): Promise<TlsProbe[]> {
 export async function buildAuthzMatrix(daemon: Daemon, callers: Principals): Promise<string[]> {
   const host = daemon.address
   const self = memberOf(daemon).identity
-  const [joining, renewing] = await controlProbes(self)
+  const probes = await controlProbes(self)
   const rows = new Map<string, string[]>()
   const put = (row: string, outcomes: readonly string[]): void => {
     const cell = [...new Set(outcomes)].join(', ')
@@ -335,13 +341,13 @@ export async function buildAuthzMatrix(daemon: Daemon, callers: Principals): Pro
     const wake = { method: 'POST', path: wakePath.replace('{}', 'web') }
     put('waking a sleeping service (2377)', [await callApi(host, wake, credentials)])
     const controlOutcomes: string[] = []
-    for (const probe of [joining, renewing]) {
-      const response = probe === undefined ? '' : await sendProbe(host, probe, credentials)
+    for (const probe of probes) {
+      const response = await sendProbe(host, probe, credentials)
       controlOutcomes.push(
-        /"kind":"(refused|removed|wait)"/.test(response) ? 'may try' : `got ${response}`,
+        /"kind":"(refused|removed|wait|member)"/.test(response) ? 'may try' : `got ${response}`,
       )
     }
-    put('join and certificate renewal requests (2377)', controlOutcomes)
+    put('join, renewal and succession requests (2377)', controlOutcomes)
     const [responses, pinged] =
       member === undefined
         ? [[], 'cut off']
