@@ -8,7 +8,7 @@ ports in the label mesh.http. The output begins with a few failed, refused and s
 last hour. It has no bodies, no values of query parameters, and no headers except Host and
 User-Agent. The status 499 means that the client left before the response.
 
-Each line names the phases of the request that took at least 1 ms:
+Each line names the phases of the request that took at least 100 ms:
   guards   Running the middlewares, such as a login check
   wait     Waiting for a ready task
   connect  Connecting to the task
