@@ -98,6 +98,12 @@ export const longPromises: Readonly<Record<string, string>> = {
   'the cluster converges without help':
     'after any mix of actions and faults, the cluster converges',
   'the upgrade from the previous release': 'an upgrade from the previous release fails no request',
+  'one command replaces the worker of two machines':
+    'the shop returns after the loss of the worker',
+  'one command replaces the manager of two machines':
+    'the shop returns after the loss of the manager',
+  'a site on three machines survives the loss of one':
+    'loses no confirmed write in a power cut of the machine with every role',
   'data directories stay readable': "a cluster starts on a release's data directories",
   'backups stay readable': "a release's backup restores a volume",
   'snapshots stay readable': "a release's snapshot restores a removed stack",
