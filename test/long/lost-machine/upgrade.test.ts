@@ -1,5 +1,5 @@
-// Three booted machines run the previous release with its PostgreSQL example and three sites. They are upgraded in turn, and
-// then get a new CA and new deploys, while visitors write. Each test starts from the state that the previous test left.
+// Three booted machines run the previous release with its PostgreSQL example, four sites and backups. They are upgraded in turn,
+// and then get a new CA and new deploys, while visitors write. Each test starts from the state that the previous test left.
 import assert from 'node:assert/strict'
 import { cpSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -30,10 +30,13 @@ import { querySite, siteHost, sqliteSiteFile, startVisitor } from './site.ts'
 const createSecrets = `echo CALLERS=stack/shop >.env
   for role in admin replication app; do echo "password-of-$role" | meshctl secret create db_\${role}_password -; done`
 const deployDatabase = 'meshctl stack deploy --resolve-image always db'
+const deployWholeShop = 'meshctl stack deploy -c shop.yaml -c site.yaml -c worker.yaml shop'
+const workerFile = 'services: {worker: {image: postgres-ha, command: [sleep, 1d], init: true}}'
 
 /** By stack: the sites that keep their data in a folder of the host, and in a `VOLUME` of their image. */
 const sqliteSites = {
   notes: { image: 'postgres-ha', volumes: ['/srv/notes:/data'] },
+  pages: { image: 'postgres-ha', volumes: ['/usr/local/pages:/data'] },
   wiki: { image: 'wiki' },
 }
 const hostOf = (stack: string): string => `${stack}.a.test`
@@ -62,7 +65,20 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
   let lan: DebianLan
   const ledgers: Ledger[] = []
 
+  let formerBackup = ''
+  let turn = 0
+
   const first = (): DebianHost => lan.hosts[0] as DebianHost
+  const nextAddress = (): string => (lan.hosts[turn++ % 3] as DebianHost).address
+  const queryNotes = (sql: string): Promise<string[]> => querySite(nextAddress, sql, hostOf('notes'))
+
+  /** Lists the ids of a volume's copies of one kind. */
+  async function copiesOf(volume: string, kind: string): Promise<string[]> {
+    const [{ Copies }] = JSON.parse(await first().run(`meshctl volume inspect ${volume}`)) as [
+      { Copies: { ID: string; Kind: string }[] },
+    ]
+    return Copies.filter(({ Kind }) => Kind === kind).map(({ ID }) => ID)
+  }
 
   /** Lists the running containers with their start times, so that a restart counts as a change too. */
   const runningTasks = (): Promise<string[]> =>
@@ -102,7 +118,7 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
       2000,
     )
 
-  async function deploySqliteSites(environment = {}): Promise<void> {
+  async function deploySqliteSites(environment = { VERSION: '1' }): Promise<void> {
     for (const [stack, service] of Object.entries(sqliteSites)) {
       const file = sqliteSiteFile(hostOf(stack), { ...service, environment })
       writeFileSync(join(lan.share, `${stack}.yaml`), file)
@@ -162,6 +178,7 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     await buildPackages(lan.share, '--no-compress')
     await buildPreviousPackage(lan.share)
     await saveImages()
+    await runOnAll(lan, 'apt install --yes restic rclone rsync')
     await runOnAll(lan, installScript(previousVersion))
     await formCluster(lan)
   })
@@ -180,16 +197,17 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
       run: (script: string) => first().run(script),
     }
     await deployShop(folder, 'db')
+    folder.write('worker.yaml', workerFile)
+    await first().run(deployWholeShop)
     await first().run(
       "meshctl exec db_pg on-primary psql -c 'set role app; create table visits ()'",
     )
 
-    let turn = 0
-    const nextAddress = (): string => (lan.hosts[turn++ % 3] as DebianHost).address
     ledgers.push(scope.use(await startVisitor(nextAddress)))
 
-    await runOnAll(lan, 'mkdir /srv/notes')
+    await runOnAll(lan, 'mkdir /srv/notes /usr/local/pages')
     await first().run(pushWiki)
+    await deploySqliteSites({ VERSION: '0' })
     await deploySqliteSites()
     for (const host of Object.keys(sqliteSites).map(hostOf)) {
       await querySite(nextAddress, 'create table visits (id integer primary key)', host)
@@ -198,10 +216,26 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     await assertNoWriteIsLost()
   })
 
+  test('has a restore point and a backup', async () => {
+    assert.equal((await copiesOf('/srv/notes', 'restore-point')).length, 1)
+
+    await queryNotes("create table marks as select 'before the backup'")
+    await first().run('meshctl backup target add local node:h3; meshctl backup run notes')
+    ;[formerBackup = ''] = await copiesOf('/srv/notes', 'backup')
+    await queryNotes("insert into marks values ('after it')")
+  })
+
   for (const number of [1, 2, 3]) {
     test(`fails no request and loses no write in the upgrade of machine ${number}`, () =>
       withoutRestart(() => upgrade(lan.hosts[number - 1] as DebianHost)))
   }
+
+  test('keeps the restore point, and begins to back up the folder below /usr/local', () =>
+    withoutRestart(async () => {
+      assert.equal((await copiesOf('/srv/notes', 'restore-point')).length, 1)
+      await first().poll('meshctl backup run pages')
+      assert.notDeepEqual(await copiesOf('/usr/local/pages', 'backup'), [])
+    }))
 
   test('fails no request and loses no write in the rotation of the CA', async () => {
     const oldCa = await first().run('meshctl swarm ca')
@@ -219,7 +253,7 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
 
   test('fails no request and loses no write in a deploy of each unchanged stack', () =>
     underLoad(async () => {
-      await first().run(`${deployDatabase}\nmeshctl stack deploy -c shop.yaml -c site.yaml shop`)
+      await first().run(`${deployDatabase}\n${deployWholeShop}`)
       await deploySqliteSites()
     }))
 
@@ -236,5 +270,10 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     await assertNoWriteIsLost()
     const errors = (await findingsOn(first())).filter(({ Severity }) => Severity === 'error')
     assert.deepEqual(errors, [])
+  })
+
+  test('restores the backup of the previous release', async () => {
+    await first().run(`meshctl volume restore /srv/notes --from ${formerBackup} --yes`)
+    assert.deepEqual(await queryNotes('select * from marks'), ['before the backup'])
   })
 })
