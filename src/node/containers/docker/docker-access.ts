@@ -10,6 +10,7 @@ import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
+import { describeFault } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
@@ -27,9 +28,14 @@ interface DockerAccessDeps {
   readonly calls: DockerCalls
   readonly socketPath: string
   readonly clock: Clock
+  /** The ids of the containers that meshd has paused for a copy. */
+  readonly pausedForBackup?: ReadonlySet<string>
 }
 
 const maxExitPolls = 30
+
+/** The polls of a command that waits for the end of meshd's own pause. They outlast two pauses. */
+const pausePolls = { periodMs: 200, max: 100 }
 
 /** Runs commands in a task's Docker container, and connects to its ports. */
 export class DockerAccess implements CreatedAccess {
@@ -60,12 +66,16 @@ export class DockerAccess implements CreatedAccess {
       ...(Terminal && { ConsoleSize: [Terminal.Height, Terminal.Width] as [number, number] }),
     }
 
-    const exec = await calls.run((abortSignal) =>
-      client.docker.getContainer(this.#info.Id).exec({ ...options, abortSignal }),
-    )
-    const socket = await calls.run((deadline) =>
-      this.#hijack(`/exec/${exec.id}/start`, deadline, JSON.stringify({ Detach: false, Tty })),
-    )
+    const start = async () => {
+      const exec = await calls.run((abortSignal) =>
+        client.docker.getContainer(this.#info.Id).exec({ ...options, abortSignal }),
+      )
+      const socket = await calls.run((deadline) =>
+        this.#hijack(`/exec/${exec.id}/start`, deadline, JSON.stringify({ Detach: false, Tty })),
+      )
+      return { exec, socket }
+    }
+    const { exec, socket } = await this.#afterOwnPause(start, signal)
     const hangUp = (): void => void this.#hangUp(exec, socket).catch(() => {})
     if (signal.aborted) hangUp()
     else signal.addEventListener('abort', hangUp)
@@ -214,6 +224,21 @@ export class DockerAccess implements CreatedAccess {
       await sleep(clock, backoffMs(poll, 10, 1000))
     }
     throw engineFault('engine/refused', 'the engine closed the output of a command that still runs')
+  }
+
+  /** Runs a call, and repeats it while the engine refuses it because a copy has paused the container. */
+  async #afterOwnPause<T>(call: () => Promise<T>, signal: AbortSignal): Promise<T> {
+    const { clock, pausedForBackup } = this.#deps
+    for (let poll = 0; ; poll++) {
+      try {
+        return await call()
+      } catch (error) {
+        const isOwnPause =
+          pausedForBackup?.has(this.#info.Id) && /is paused/.test(describeFault(error))
+        if (!isOwnPause || poll === pausePolls.max) throw error
+      }
+      await sleep(clock, pausePolls.periodMs, signal)
+    }
   }
 
   /**
