@@ -17,6 +17,7 @@ import {
 
 const requestTimeoutMs = 15_000
 const healthPollMs = 50
+const freezeRetryMs = 100
 const retryMs = 500
 const maxAttempts = 120
 const stoppedRetryMs = 3000
@@ -38,7 +39,7 @@ const turns = ids.map((id) => waitWhileHealthCheckStarts(id).then(() => id))
 const expired = Promise.race(turns).then(() => sleep(Number(limitMs), 1))
 const ended = Promise.race([released, expired, ...signals])
 
-const pauses = turns.map((turn) => turn.then((id) => post(`${id}/pause`)))
+const pauses = turns.map((turn) => turn.then(pause))
 void Promise.all(pauses).then((errors) =>
   process.stdout.write(`${errors.find((error) => error !== null) ?? 'paused'}\n`),
 )
@@ -56,6 +57,18 @@ async function waitWhileHealthCheckStarts(id: string): Promise<void> {
     }
   } catch {
     // The time is up, or the engine has a fault that the pause will report.
+  }
+}
+
+/**
+ * Pauses a container, and resolves with the engine's error, or null. With cgroup v1, runc soon gives up on a
+ * process that waits for the disk, so that is tried again until the pause has ended.
+ */
+async function pause(id: string): Promise<string | null> {
+  for (;;) {
+    const error = await post(`${id}/pause`)
+    if (error === null || !error.includes('unable to freeze')) return error
+    if ((await Promise.race([ended, sleep(freezeRetryMs, 'again')])) !== 'again') return error
   }
 }
 

@@ -70,7 +70,8 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
 
   const first = (): DebianHost => lan.hosts[0] as DebianHost
   const nextAddress = (): string => (lan.hosts[turn++ % 3] as DebianHost).address
-  const queryNotes = (sql: string): Promise<string[]> => querySite(nextAddress, sql, hostOf('notes'))
+  const queryNotes = (sql: string): Promise<string[]> =>
+    querySite(nextAddress, sql, hostOf('notes'))
 
   /** Lists the ids of a volume's copies of one kind. */
   async function copiesOf(volume: string, kind: string): Promise<string[]> {

@@ -17,12 +17,13 @@ const checkedAt = (endMs: number, intervalMs = 0) => ({
 
 /**
  * Pauses the container `a` at an engine whose first `unpause` fails. In the first `dueInspections`, its
- * health check is due. Returns the calls and the exit code.
+ * health check is due, and the first `slowFreezes` fail. Returns the calls and the exit code.
  */
 async function pauseUntil(
   limitMs: number,
   closesInput: boolean,
   dueInspections = 0,
+  slowFreezes = 0,
 ): Promise<[string[], unknown]> {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'meshd-pause-'))
   const calls: string[] = []
@@ -33,6 +34,7 @@ async function pauseUntil(
 
     const sinceCheckMs = count < dueInspections ? 30_000 : 0
     if (call === 'json') res.end(JSON.stringify(checkedAt(Date.now() - sinceCheckMs)))
+    else if (call === 'pause' && count < slowFreezes) res.writeHead(500).end('unable to freeze')
     else res.writeHead(call === 'unpause' && count === 0 ? 500 : 204).end()
   })
   const socket = join(folder.path, 'docker.sock')
@@ -56,6 +58,11 @@ test('a task is thawed at the time limit, and the exit code says so', async () =
 
 test('a pause waits for a health check that is due', async () => {
   assert.deepEqual(await pauseUntil(3_600_000, true, 1), [['json', ...thawed], 0])
+})
+
+test('a pause is tried again while a process waits for the disk', async () => {
+  const calls = ['json', 'pause', 'pause', 'pause', 'unpause', 'unpause']
+  assert.deepEqual(await pauseUntil(3_600_000, true, 0, 2), [calls, 0])
 })
 
 test('a health check that is always due only delays the pause', async () => {
