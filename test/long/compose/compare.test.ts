@@ -18,6 +18,8 @@ async function observeLife({ isCompose, engine, project, reboot }: Side): Promis
   await life.deployAgain(isCompose ? ['seed run'] : [])
   await life.run('stop', 'stop')
   await life.run('start', 'start', all)
+  const afterJob = all.filter((line) => line !== 'seed run')
+  await life.run('deploy after the start', 'deploy', isCompose ? ['seed run'] : afterJob)
 
   const restarts = ['app start', ...(isCompose ? [] : ['worker start'])]
   await life.crash({ app: 1, worker: 1, never: 1, twice: 3 }, restarts)
