@@ -1,26 +1,13 @@
 // Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
-import { isFault, quote } from '#mesh/base/mesh-error.ts'
-import { completenessOn } from '#model/backup/complete-runs.ts'
-import { accessTo } from '#model/backup/planning/grants.ts'
-import {
-  epochFolder,
-  epochOfFolder,
-  folderOf,
-  foldersOf,
-  isShrunken,
-  repositoriesOf,
-  sourceVolumeIdOf,
-  unrestorableOf,
-} from '#model/backup/repository.ts'
+import { epochOfFolder, folderOf, isShrunken, repositoriesOf } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
-import { snapshotOf, unlistedBackups, type TargetSnapshot } from '#model/backup/retention.ts'
-import { describeShrinkage, withSizeCheck } from '#model/backup/size-check.ts'
+import { describeShrinkage, isMostlyLost, withSizeCheck } from '#model/backup/size-check.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { humanBytes } from '#model/formats/units.ts'
-import { isPresent, presenceOf, type ClusterView } from '#model/observed.ts'
+import type { ClusterView } from '#model/observed.ts'
 import type { BackupFilter, ChosenBackup } from '#model/responses/recovery.ts'
 import { hasDumpsBeside, repositoriesFor } from '#model/volumes/copies.ts'
 import { atFlag } from '#model/volumes/stack-backups.ts'
@@ -30,13 +17,12 @@ import {
   formatNodeError,
   readNodeError,
   showNodeError,
-  toNodeError,
   type NodeError,
 } from '#model/node-errors.ts'
-import { deadline } from '#platform/runtime/deadline.ts'
-import { repositoryPassword } from '#node/backup/repository.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, missing, notFound, unavailable } from '../server/api-error.ts'
+import { doubtAbout, isRecovered, listOnTarget, type BackupListing } from './backup-listing.ts'
+import { listRuns, type CommandListings, type ListedRun, type RunMember } from './same-run.ts'
 
 /**
  * The volume whose backups are searched. `id` is null if the catalog has no such volume, as after
@@ -52,6 +38,13 @@ export interface BackupQuery extends BackupFilter {
   readonly isDump?: true
   /** The stack that is restored as a whole, for which no id can select a backup. */
   readonly stack?: string | undefined
+  /** Present if the other volumes of its runs are restored too, as with a stack, a node or a cluster. */
+  readonly together?: CommandListings | undefined
+}
+
+/** A listing, with the run of each backup that was taken with other volumes. */
+interface Listing extends BackupListing {
+  readonly runs: ReadonlyMap<Backup, ListedRun>
 }
 
 /** The schema of a snapshot's id. */
@@ -65,13 +58,6 @@ export const timeOrId = z
     'must be an RFC 3339 time or the id of a backup',
   )
 
-const listTimeoutMs = 45_000
-/**
- * Maximum number of unlisted backups of a recovered folder whose size is measured. The state is
- * saved on the same schedule as most volumes, so it lacks few of their backups.
- */
-const maxMeasuredBackups = 3
-
 /**
  * Whether a backup fits `--at`: it has that id, or was taken no later than that time. Listings show
  * whole seconds, so a time includes the backups of its second.
@@ -83,90 +69,61 @@ export function matchesAt({ ID, AtMs }: Backup, at: string | undefined): boolean
   return limitMs % 1000 === 0 ? AtMs < limitMs + 1000 : AtMs <= limitMs
 }
 
-interface Listing {
-  readonly repository: BackupRepository
-  /** The listed backups that the target has or may have, the last one taken first. */
-  readonly backups: readonly Backup[]
-  readonly unlisted: readonly Backup[]
-  /** The folders that could not be read, with the reason. */
-  readonly errors: ReadonlyMap<string, NodeError>
-  /** The ids of the snapshots that exist and could not be read, with the reason. */
-  readonly unreadable: ReadonlyMap<string, string>
+/** Whether `--at` names this very backup, by its id or by its time. */
+function isNamedBy(backup: Backup, at: string | undefined): boolean {
+  if (at === undefined || !matchesAt(backup, at)) return false
+  return backup.AtMs >= (parseRfc3339(at) ?? 0)
 }
 
-async function list(
-  context: ApiContext,
-  { catalog, observed }: ClusterView,
-  repository: BackupRepository,
-): Promise<Listing> {
-  const errors = new Map<string, NodeError>()
-  const unreadable = new Map<string, string>()
-  const onUnreadable = (id: string, reason: string): void => void unreadable.set(id, reason)
-  const target = backupTargetByName(catalog, repository.Target)
-  if (target === undefined) return { repository, backups: [], unlisted: [], errors, unreadable }
+/** Whether a backup stands alone, or belongs to a run that its target has in full. */
+function isComplete({ repository, runs, unlisted }: Listing, backup: Backup): boolean {
+  // A volume that had runs of its own may have a newer backup than the state of a lost cluster knows.
+  if (unlisted.includes(backup)) return repository.Backups[0]?.Run === undefined
+  return runs.get(backup)?.isComplete ?? true
+}
 
-  const isDown = target.StoreNode && !isPresent(presenceOf(observed, target.StoreNode))
-  const epoch = volumeById(catalog, sourceVolumeIdOf(repository))?.epoch ?? 1
-  const used = foldersOf(repository)
-  const { RecoveredFolders: recovered = [] } = repository
-  const snapshots: TargetSnapshot[] = []
-  const sizes = new Map<string, number>()
-  using limit = deadline(context.deps.clock, listTimeoutMs)
+/** Lists the backups by which one is judged: those of its run if they are restored together, or else itself. */
+const judgedWith = (
+  listing: Listing,
+  backup: Backup,
+  { together }: BackupQuery,
+): readonly RunMember[] => (together && listing.runs.get(backup)?.members) ?? [{ backup, listing }]
 
-  for (const folder of new Set([...used, ...recovered, epochFolder(repository.Name, epoch)])) {
-    const access = accessTo(catalog, target, folder, repositoryPassword)
-    try {
-      if (isDown) throw new Error('its node is down')
-      const restic = context.deps.openRepository(access, limit.signal)
-      const listed = (await restic.snapshots({ onUnreadable })).map((it) => ({ ...it, folder }))
-      for (const snapshot of listed) snapshots.push(snapshot)
-      if (!recovered.includes(folder)) continue
-      for (const found of unlistedBackups(repository, listed).slice(0, maxMeasuredBackups)) {
-        const Bytes = await restic.sizeOf(found.ID).catch(() => undefined)
-        if (Bytes !== undefined) sizes.set(found.ID, Bytes)
-      }
-    } catch (error) {
-      const isUnused = !used.includes(folder) && isFault(error, 'backup/no-repository')
-      if (!isUnused) errors.set(folder, toNodeError(error))
-    }
+const hasLostData = (members: readonly RunMember[]): boolean =>
+  isMostlyLost(members.map(({ backup }) => backup))
+
+/** Ranks a backup by its flaws: 2 for an incomplete run, and 1 for a loss of size unless `--at` names it. */
+function flawsOf(listing: Listing, backup: Backup, query: BackupQuery): number {
+  const isPartial = query.together !== undefined && !isComplete(listing, backup)
+  const isLoss = hasLostData(judgedWith(listing, backup, query)) && !isNamedBy(backup, query.At)
+  return (isPartial ? 2 : 0) + (isLoss ? 1 : 0)
+}
+
+const isById = ({ At }: BackupQuery): boolean => At !== undefined && parseRfc3339(At) === null
+
+/** Returns the newest matching backup with the fewest flaws that may be used, and a newer snapshot that may not. */
+function pick(
+  listing: Listing,
+  matches: (backup: Backup) => boolean,
+  query: BackupQuery,
+): { readonly backup: Backup | undefined; readonly passedOver: Backup | undefined } {
+  const { repository, backups, unlisted } = listing
+  const firstGood = (some: readonly Backup[]): Backup | undefined => {
+    const flaws = some.map((it) => flawsOf(listing, it, query))
+    return some[flaws.indexOf(Math.min(...flaws))]
   }
 
-  const backups = repository.Backups.filter(
-    (it) => errors.has(folderOf(repository, it)) || snapshotOf(repository, it, snapshots),
-  )
-  // The lost cluster's verdict on the size of its last backups is lost with it.
-  const unlisted = unlistedBackups(repository, snapshots).map((it) => {
-    const Bytes = sizes.get(it.ID)
-    const earlier = repository.Backups.filter(({ AtMs }) => AtMs < it.AtMs)
-    return Bytes === undefined ? it : withSizeCheck({ ...it, Bytes }, earlier, repository.Labels)
-  })
-  return { repository, backups, unlisted, errors, unreadable }
-}
-
-/** Whether a snapshot that the catalog does not list may be chosen without its id. */
-const isRecovered = (repository: BackupRepository, backup: Backup): boolean =>
-  repository.RecoveredFolders?.includes(folderOf(repository, backup)) === true
-
-/**
- * Returns the newest matching backup that may be used, and a newer snapshot that may not. The backup is a
- * shrunken one only if no other matches.
- */
-function pick(
-  { repository, backups, unlisted }: Listing,
-  matches: (backup: Backup) => boolean,
-  isById: boolean,
-): { readonly backup: Backup | undefined; readonly passedOver: Backup | undefined } {
   const listed = firstGood(backups.filter(matches))
   // The order in the catalog does not depend on a clock.
   const newer = unlisted.filter((it) => matches(it) && it.AtMs > (listed?.AtMs ?? -1))
-  const isUsable = (it: Backup): boolean => isById || isRecovered(repository, it)
+  const isUsable = (it: Backup): boolean => isById(query) || isRecovered(repository, it)
   const backup = firstGood([...newer.filter(isUsable), ...(listed ? [listed] : [])])
   return { backup, passedOver: newer.find((it) => !isUsable(it)) }
 }
 
 /** Whether a query takes only a complete run. The time or the id of one volume's backup selects any. */
-const takesCompleteRun = ({ At, isDump, stack }: BackupQuery): boolean =>
-  !isDump && (At === undefined || (stack !== undefined && parseRfc3339(At) !== null))
+const takesCompleteRun = (query: BackupQuery): boolean =>
+  !query.isDump && (query.At === undefined || (query.together !== undefined && !isById(query)))
 
 /** Lists the repositories with the dumps beside a volume's files, if a query is for a dump. */
 function dumpsBesideOf(
@@ -183,22 +140,16 @@ function dumpsBesideOf(
  * include the snapshots that the saved state does not name. Without any complete run, there are none.
  */
 function backupsAfterCompleteRun(
-  { catalog }: ClusterView,
   listings: readonly Listing[],
   matches: (backup: Backup) => boolean,
 ): Backup[] {
-  const judged = listings.flatMap(({ repository, backups, unlisted }) => {
-    const isComplete = completenessOn(catalog, repository.Target)
+  const judged = listings.flatMap((listing) => {
+    const { repository, backups, unlisted } = listing
     const recovered = unlisted.filter((it) => isRecovered(repository, it) && !it.IsDump)
-    // A volume that had runs of its own may have a newer backup than the state knows.
-    const hasOwnRuns = repository.Backups[0]?.Run === undefined
-    return [
-      ...backups.map((backup) => ({ backup, isComplete: isComplete(backup) })),
-      ...recovered.map((backup) => ({ backup, isComplete: hasOwnRuns })),
-    ].filter(({ backup }) => matches(backup))
+    return [...backups, ...recovered].filter(matches).map((backup) => ({ listing, backup }))
   })
 
-  const times = judged.flatMap(({ backup, isComplete }) => (isComplete ? backup.AtMs : []))
+  const times = judged.flatMap((it) => (isComplete(it.listing, it.backup) ? it.backup.AtMs : []))
   if (times.length === 0) return []
   const newestMs = Math.max(...times)
   return judged.flatMap(({ backup }) => (backup.AtMs > newestMs ? backup : []))
@@ -217,8 +168,36 @@ function explainIncompleteRun(
   ]
 }
 
-const firstGood = (backups: readonly Backup[]): Backup | undefined =>
-  backups.find((it) => !isShrunken(it)) ?? backups[0]
+/** Says how to select a backup. The volumes that are restored together share only its time. */
+const adviseSelecting = ({ ID, AtMs }: Backup, { together }: BackupQuery, what: string): string =>
+  together
+    ? `\`volume restore\` takes ${what} with ${atFlag(AtMs)}`
+    : `--at ${ID} selects ${what}`
+
+/** Says why a newer backup was passed over for its size. The volumes of a run get the same text. */
+function explainLoss(members: readonly RunMember[], subject: string, query: BackupQuery): string {
+  const [{ backup, listing }] = members
+    .filter((it) => isShrunken(it.backup))
+    .toSorted((a, b) => (b.backup.ShrunkFromBytes ?? 0) - (a.backup.ShrunkFromBytes ?? 0)) as [
+    RunMember,
+  ]
+  const { Target, Volume } = listing.repository
+  const fact =
+    members.length === 1
+      ? `${subject} is newer, but`
+      : `the run of ${formatRfc3339(backup.AtMs)} on ${Target} is newer, but ${Volume?.Name}`
+  return `${fact} has only ${describeShrinkage(backup)}; ${adviseSelecting(backup, query, 'it')}`
+}
+
+/** Returns a warning if the chosen backup is shrunken. It offers the last complete run in which that volume was not. */
+function explainShrunken(chosen: Backup, listing: Listing, query: BackupQuery): string[] {
+  if (!isShrunken(chosen)) return []
+  const large = listing.backups.find(
+    (it) => it.AtMs < chosen.AtMs && !isShrunken(it) && isComplete(listing, it),
+  )
+  const offer = query.together && large && adviseSelecting(large, query, 'the run before that')
+  return [`backup ${chosen.ID} has only ${describeShrinkage(chosen)}${offer ? `; ${offer}` : ''}`]
+}
 
 /**
  * Returns warnings about the backups that are newer than the chosen backup. For each reason to pass
@@ -227,12 +206,14 @@ const firstGood = (backups: readonly Backup[]): Backup | undefined =>
 function explainNewer(
   chosen: Backup,
   listings: readonly Listing[],
-  { At, isDump }: { readonly At: string | undefined; readonly isDump: boolean },
+  query: BackupQuery,
 ): string[] {
-  const newer = listings.flatMap(({ repository, backups, unlisted, unreadable }) =>
-    [...repository.Backups, ...unlisted.filter((it) => isRecovered(repository, it))]
+  const { At, isDump } = query
+  const newer = listings.flatMap((listing) => {
+    const { repository, backups, unlisted, unreadable } = listing
+    return [...repository.Backups, ...unlisted.filter((it) => isRecovered(repository, it))]
       .filter((it) => it.AtMs > chosen.AtMs && matchesAt(it, At))
-      .map((it) => {
+      .flatMap((it) => {
         const subject = `backup ${it.ID} of ${formatRfc3339(it.AtMs)} on ${repository.Target}`
         if (unreadable.has(it.ID)) {
           const text = `${subject} is newer, but cannot be read: ${unreadable.get(it.ID)}`
@@ -245,29 +226,16 @@ function explainNewer(
           const text = `${subject} is newer, and has the files, because the service had no task then`
           return { it, reason: 'files', text }
         }
-        const text = `${subject} is newer, but has only ${describeShrinkage(it)}; --at ${it.ID} selects it`
-        return { it, reason: isShrunken(it) ? 'shrunken' : null, text }
-      }),
-  )
+        const members = judgedWith(listing, it, query)
+        if (!hasLostData(members)) return []
+        return { it, reason: 'shrunken', text: explainLoss(members, subject, query) }
+      })
+  })
 
-  const sorted = newer
-    .filter(({ reason }) => reason !== null)
-    .toSorted((a, b) => b.it.AtMs - a.it.AtMs)
+  const sorted = newer.toSorted((a, b) => b.it.AtMs - a.it.AtMs)
   return [...Map.groupBy(sorted, ({ reason }) => reason).values()].flatMap(
     ([first]) => first?.text ?? [],
   )
-}
-
-/** Returns a warning if this backup failed its trial restore, or may share data with one that did. */
-function doubtAbout(backup: Backup, { repository, backups }: Listing): string | undefined {
-  const failed = unrestorableOf(repository)
-  if (failed === undefined || backup.AtMs < failed.AtMs) return undefined
-  const subject = backup.ID === failed.ID ? 'this backup' : `the earlier backup ${failed.ID}`
-  const why = quote(repository.Outcomes.verify?.Error ?? '')
-  const verified = backups.find((it) => it.VerifiedAtMs !== undefined && it.ID !== failed.ID)
-  const remedy =
-    verified && `. The last verified backup is that of --at ${formatRfc3339(verified.AtMs)}`
-  return `${subject} of ${repository.Volume?.Name} failed its trial restore: ${why}${remedy ?? ''}`
 }
 
 /**
@@ -325,9 +293,19 @@ function adviseWithoutMatch(
   return `\`meshctl backup run ${name}\` takes a first backup. If the data is lost, \`meshctl volume inspect ${name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${name} --empty\` starts without data`
 }
 
+/** Ranks the backup that a target offers: by its flaws, then by a silent target, then by a failed trial restore. */
+function rankOf(listing: Listing, backup: Backup, query: BackupQuery): number {
+  const members = judgedWith(listing, backup, query)
+  const isUnanswered = members.some((it) =>
+    it.listing.errors.has(folderOf(it.listing.repository, it.backup)),
+  )
+  const isDoubted = members.some((it) => doubtAbout(it.backup, it.listing) !== undefined)
+  return 4 * flawsOf(listing, backup, query) + (isUnanswered ? 2 : 0) + (isDoubted ? 1 : 0)
+}
+
 /**
  * Chooses the newest matching backup. It prefers the volume's own to that of an earlier volume of its
- * name, then one that is not shrunken, then a target that responds, and then one whose last trial restore did not fail.
+ * name, and then the one of the lowest `rankOf`.
  *
  * @throws ApiError 404 if there is none, 409 if an empty one would hide that of an earlier volume, or 503 if that is not known.
  */
@@ -352,29 +330,24 @@ export async function chooseBackup(
     (it) => (Target ?? it.Target) === it.Target,
   )
   const listings: Listing[] = []
-  for (const repository of repositories) listings.push(await list(context, view, repository))
+  for (const repository of repositories) {
+    const listing = await listOnTarget(context, view, repository)
+    listings.push({ ...listing, runs: await listRuns(context, view, listing, query.together) })
+  }
   const matches = (it: Backup): boolean => matchesAt(it, At) && (!isDump || it.IsDump === true)
-  const isById = At !== undefined && parseRfc3339(At) === null
   const judged = takesCompleteRun(query) ? listings : []
   const byVolume = [...Map.groupBy(judged, ({ repository }) => repository.Volume?.ID).values()]
   // Each target is also judged alone, because the one that has a run in full may be lost.
   const sets = [...byVolume, ...judged.map((it) => [it])]
-  const later = new Set(sets.flatMap((it) => backupsAfterCompleteRun(view, it, matches)))
+  const later = new Set(sets.flatMap((it) => backupsAfterCompleteRun(it, matches)))
   const isChoosable = (it: Backup): boolean => matches(it) && !later.has(it)
-  const picks = listings.map((listing) => ({ ...listing, ...pick(listing, isChoosable, isById) }))
+  const picks = listings.map((listing) => ({ ...listing, ...pick(listing, isChoosable, query) }))
 
   const [best] = picks
     .flatMap(({ backup, ...listing }) => {
       if (backup === undefined) return []
-      const { repository, errors } = listing
-      const doubt = doubtAbout(backup, listing)
-      const isOwn = repository.Volume?.ID === owner.id || beside.includes(repository)
-      const rank =
-        (isOwn ? 0 : 8) +
-        (isShrunken(backup) ? 4 : 0) +
-        (errors.has(folderOf(repository, backup)) ? 2 : 0) +
-        (doubt ? 1 : 0)
-      return { repository, backup, doubt, rank, errors }
+      const isOwn = listing.repository.Volume?.ID === owner.id || beside.includes(listing.repository)
+      return { ...listing, backup, rank: (isOwn ? 0 : 16) + rankOf(listing, backup, query) }
     })
     .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
 
@@ -427,14 +400,14 @@ export async function chooseBackup(
     )
   }
 
-  const { repository, backup, doubt } = best
+  const { repository, backup } = best
   // After a recovery, only the folder itself tells whether it has a newer backup. A silence must not decide that.
   const firstEpoch = epochOfFolder(folderOf(repository, backup))
   const [hidden, error] =
     [...best.errors].find(
       ([it]) => repository.RecoveredFolders?.includes(it) && epochOfFolder(it) >= firstEpoch,
     ) ?? []
-  if (hidden !== undefined && !isById) {
+  if (hidden !== undefined && !isById(query)) {
     throw unavailable(
       `cannot read the folder ${hidden}, which may have the newest backup of ${owner.name}`,
       error && showNodeError(error.text, error.remedy),
@@ -442,11 +415,11 @@ export async function chooseBackup(
     )
   }
 
-  if (!isById && beside.length === 0) warnings.push(...compareWithEarlierVolume(best, picks, query))
+  const doubt = doubtAbout(backup, best)
+  if (!isById(query) && beside.length === 0) warnings.push(...compareWithEarlierVolume(best, picks, query))
   warnings.push(...explainIncompleteRun(owner, backup, later))
   if (doubt !== undefined) warnings.push(doubt)
-  if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
-  warnings.push(...explainNewer(backup, listings, { At, isDump: isDump === true }))
+  warnings.push(...explainShrunken(backup, best, query), ...explainNewer(backup, listings, query))
   if (!repository.Backups.includes(backup)) {
     warnings.push(
       `no manager has a record of backup ${backup.ID}, so its time and content are as its node stated them`,

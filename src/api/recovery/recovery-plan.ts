@@ -3,6 +3,7 @@ import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
 import { certificatesIn, parseS3Credentials } from '#model/backup/address.ts'
 import { backupsOfCompleteRuns } from '#model/backup/complete-runs.ts'
 import { epochFolder, foldersOf, lastBackupOf, repositoryKind } from '#model/backup/repository.ts'
+import { isMostlyLost } from '#model/backup/size-check.ts'
 import {
   backupTargetByName,
   backupTargetsOf,
@@ -248,7 +249,7 @@ export function planLabels(catalog: CatalogReader, formerNodes: readonly FormerN
 
 /**
  * Returns the time of the backup that each volume can count on, by its id. An operator gives up the lost cluster
- * on these times, so they leave out incomplete runs, and the targets on lost machines.
+ * on these times, so they leave out the runs that a restore passes over, and the targets on lost machines.
  *
  * @param reached - The name of the target that the recovery reads.
  * @param isAtHand - Whether the recovery has the disk of a node of the lost cluster.
@@ -262,15 +263,16 @@ export function backupTimesOf(
     .filter(({ Name, StoreNode }) => Name === reached || !StoreNode || isAtHand(StoreNode))
     .map(({ Name }) => Name)
   const all = bodiesOf(snapshot, repositoryKind).filter(({ Target }) => readable.includes(Target))
-  const complete = backupsOfCompleteRuns(all)
+  const runs = Map.groupBy(backupsOfCompleteRuns(all), (it) => it.Run?.ID ?? it)
+  const good = new Set([...runs.values()].filter((run) => !isMostlyLost(run)).flat())
 
   return new Map(
     [...Map.groupBy(all, ({ Volume }) => Volume?.ID)].map(([id, repositories]) => {
-      const ofCompleteRuns = repositories.map((it) => ({
+      const ofGoodRuns = repositories.map((it) => ({
         ...it,
-        Backups: it.Backups.filter((backup) => complete.has(backup)),
+        Backups: it.Backups.filter((backup) => good.has(backup)),
       }))
-      const backup = lastBackupOf(ofCompleteRuns) ?? lastBackupOf(repositories)
+      const backup = lastBackupOf(ofGoodRuns) ?? lastBackupOf(repositories)
       return [id, backup && formatRfc3339(backup.AtMs)]
     }),
   )

@@ -25,6 +25,7 @@ import type { ApiContext } from '../server/api-context.ts'
 import { badRequest, conflict, missing } from '../server/api-error.ts'
 import { findPlace, nameOfNode, onlyHome, selectVolumes } from '../volumes/lookup.ts'
 import { snapshotId } from './choose-backup.ts'
+import type { CommandListings } from './same-run.ts'
 import { effectiveSpecOf } from '#model/anonymous-volumes.ts'
 
 /** What one volume receives. `owner` is the volume whose copy that is. */
@@ -53,6 +54,8 @@ export interface RestoreScope {
   readonly leftOut: readonly string[]
   /** The stack that the request names. Hints must then not offer the flags for one volume. */
   readonly stack?: string
+  /** See `BackupQuery.together`. */
+  readonly together?: CommandListings
   /** The bodies that the same request gives other volumes. The choice of a node counts them. */
   readonly planned?: readonly (readonly [VolumeView, Volume])[]
 }

@@ -50,7 +50,7 @@ const sameSetAsideMs = 3_600_000
 export async function chooseSources(
   context: ApiContext,
   view: ClusterView,
-  { owners, leftOut, isRenamed, stack }: RestoreScope,
+  { owners, leftOut, isRenamed, stack, together }: RestoreScope,
   wanted: VolumeRestoreRequest,
   isBackupWanted: boolean,
 ): Promise<ChosenSources> {
@@ -71,7 +71,7 @@ export async function chooseSources(
   const given = namedSources()
   const { sources, warnings }: ChosenSources = given
     ? { sources: given, warnings: [] }
-    : await chooseBackups(context, view, owners, { At, Target, stack })
+    : await chooseBackups(context, view, owners, { At, Target, stack, together })
 
   if (!isRenamed) {
     warnings.push(...sources.flatMap((source) => warnOfNewerCopy(view, source, stack)))
@@ -199,8 +199,8 @@ async function chooseBackups(
   /**
    * Chooses a backup for each of `volumes`.
    *
-   * @param runMs - A shrunken backup of that run is chosen by its id, because a time passes over
-   *   it.
+   * @param runMs - A shrunken backup of that run is named by its own time, because a later one passes
+   *   over it.
    */
   const choose = async (volumes: readonly VolumeView[], At: string | undefined, runMs?: number) => {
     const run = runMs === undefined ? undefined : backupsOf(named).find((it) => isOfRun(it, runMs))
@@ -209,7 +209,8 @@ async function chooseBackups(
       const backups = backupsOf(owner)
       const paired =
         run && (isById ? backups.find((it) => isOfRun(it, run.AtMs)) : findPartner(run, backups))
-      const wanted = { ...filter, At: isShrunken(paired) ? paired?.ID : At }
+      const isNamed = paired !== undefined && (isById || isShrunken(paired))
+      const wanted = { ...filter, At: isNamed ? formatRfc3339(paired.AtMs) : At }
       chosen.push(await chooseOne(context, view, owners, owner, wanted))
     }
     return merge(chosen)

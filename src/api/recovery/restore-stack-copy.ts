@@ -23,7 +23,7 @@ import {
   scopesOf,
   startHeld,
 } from './restore-stack.ts'
-import { prepareInSameRun } from './same-run.ts'
+import type { CommandListings } from './same-run.ts'
 
 /**
  * Plans the restore of one run of a stack into the volumes of its copy, and starts it if the request
@@ -38,7 +38,7 @@ export async function restoreStackCopy(
   wanted: VolumeRestoreRequest,
 ): Promise<StackRestorePlan> {
   const { stack, copy } = stacks
-  const { Target, Confirmed, Node } = wanted
+  const { At, Target, Confirmed, Node } = wanted
   if (copy === stack) throw badRequest(`${stack} is no copy of itself`, undefined, 'leave out --as')
   const all = volumesOfStack(view.catalog, stack)
   rejectVolumeFlags(stack, all, { ...wanted, Node: undefined })
@@ -60,10 +60,8 @@ export async function restoreStackCopy(
 
   // A stack's data shares one node, so a new volume goes where the copy has its others.
   const homeOfCopy = [...destinations.values()].find(({ home }) => home !== null)?.home
-  const preparePart = async (
-    { owners }: RestoreScope,
-    At: string | undefined,
-  ): Promise<PreparedRestore> => {
+  const together: CommandListings = new Map()
+  const preparePart = async ({ owners }: RestoreScope): Promise<PreparedRestore> => {
     const volumes = owners.flatMap(({ id }) => destinations.get(id) ?? [])
     const users = volumes.flatMap((it) => groupOf(view.catalog, it).users)
     const scope: RestoreScope = {
@@ -72,6 +70,7 @@ export async function restoreStackCopy(
       isRenamed: true,
       leftOut: [],
       stack,
+      together,
     }
     const request = {
       At,
@@ -84,9 +83,7 @@ export async function restoreStackCopy(
     for (const source of chosen.sources) requireFiles(stack, source)
     return prepareRestore(context, view, scope, request, chosen)
   }
-  const parts = await prepareInSameRun(view, (timeOf) =>
-    Array.fromAsync(scopesOf(view, sources), (it) => preparePart(it, timeOf(it) ?? wanted.At)),
-  )
+  const parts = await Array.fromAsync(scopesOf(view, sources), preparePart)
   if (Confirmed !== undefined) await context.write(parts.flatMap((part) => startHeld(copy, part)))
 
   return {

@@ -32,7 +32,7 @@ import { snapshotId } from './choose-backup.ts'
 import { prepareRestore, type PreparedRestore } from './prepare-restore.ts'
 import { requireIdle, type RestoreScope, type RestoreSource } from './restore-scope.ts'
 import { chooseSources } from './restore-sources.ts'
-import { prepareInSameRun } from './same-run.ts'
+import type { CommandListings } from './same-run.ts'
 
 /**
  * Plans the restore of a stack's volumes, and starts it if the request confirms it. If an earlier
@@ -55,16 +55,13 @@ export async function restoreStack(
     throw missing(`stack ${stack} has no volume with a backup`, undefined, hint)
   }
 
-  const parts = await prepareInSameRun(view, async (timeOf) => {
-    const prepared: PreparedRestore[] = []
-    for (const scope of scopesOf(view, volumes)) {
-      const planned = prepared.flatMap(({ bodies }) => bodies)
-      const request = { ...wanted, At: timeOf(scope) ?? wanted.At }
-      const part = await preparePart(context, view, stack, { ...scope, planned }, request)
-      if (part !== null) prepared.push(part)
-    }
-    return prepared
-  })
+  const parts: PreparedRestore[] = []
+  const together: CommandListings = new Map()
+  for (const scope of scopesOf(view, volumes)) {
+    const planned = parts.flatMap(({ bodies }) => bodies)
+    const part = await preparePart(context, view, stack, { ...scope, planned, together }, wanted)
+    if (part !== null) parts.push(part)
+  }
   if (wanted.Confirmed !== undefined && parts.length > 0) {
     await context.write(parts.flatMap((part) => startHeld(stack, part)))
   }

@@ -1,7 +1,6 @@
 // `POST /mesh/volumes/{reference}/restore`: returns a volume to one of its copies, or to no data.
 import * as z from 'zod'
 import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
-import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { stackOfService } from '#model/service.ts'
@@ -21,6 +20,7 @@ import { scopeOf, type RestoreScope } from './restore-scope.ts'
 import { chooseSources, rejectDump } from './restore-sources.ts'
 import { restoreStackCopy } from './restore-stack-copy.ts'
 import { restoreStack } from './restore-stack.ts'
+import { listingsOfCommand } from './same-run.ts'
 
 const text = z.string().min(1).max(300)
 
@@ -62,8 +62,8 @@ const requestSchema = z
  * Plans the restore of a volume or of a stack, and responds with the plan. It starts the
  * restore if the request confirms it.
  *
- * @param route - `failover` is the earlier form. It needs a home that is down, and takes a backup
- *   even if a disk has a newer copy.
+ * @param route - `failover` restores one task of a lost node or cluster. It needs a home that is down,
+ *   and takes the run that the stack would get, even if a disk has a newer copy.
  */
 export async function restoreVolume(
   route: 'restore' | 'failover',
@@ -82,8 +82,10 @@ export async function restoreVolume(
 
     const scope = scopeOf(context, view, request.reference, wanted)
     if (route === 'failover') requireLostHome(view, scope)
-    const isByTime = route === 'failover' && parseRfc3339(wanted.At ?? '') !== null
-    const searched = isByTime ? asPartOfStack(scope) : scope
+    const searched =
+      route === 'failover'
+        ? { ...scope, together: listingsOfCommand(request.query.get('command')) }
+        : scope
     const chosen = await chooseSources(context, view, searched, wanted, route === 'failover')
     if (!scope.isRenamed) for (const source of chosen.sources) rejectDump(view, source)
     if (route === 'restore') chosen.warnings.push(...warnOfOtherVolumes(view, scope))
@@ -99,12 +101,6 @@ export async function restoreVolume(
     return { ...plan, ...(transfer && { TransferID: transfer.Id }) }
   })
   sendJson(request, 200, response)
-}
-
-/** Names the stack of a task, so that a time selects the same run for each of the stack's tasks. */
-function asPartOfStack(scope: RestoreScope): RestoreScope {
-  const [stack] = scope.group.users.flatMap(({ service }) => stackOfService(service) ?? [])
-  return stack === undefined ? scope : { ...scope, stack }
 }
 
 function requireLostHome(

@@ -1,68 +1,100 @@
-// Keeps the tasks of a stack in one run, if only the target has shown that a backup of the newest run is damaged.
-import { hasFolder, isShrunken, repositoriesOf, type Backup } from '#model/backup/repository.ts'
-import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+// Judges each backup by its whole run. So the volumes of a stack get the same run, although a failover
+// chooses for one task at a time.
+import pMap from 'p-map'
+import QuickLRU from 'quick-lru'
+import { backupsOfCompleteRuns } from '#model/backup/complete-runs.ts'
+import {
+  repositoriesOf,
+  repositoryId,
+  sourceVolumeIdOf,
+  type Backup,
+  type BackupRepository,
+} from '#model/backup/repository.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { PreparedRestore } from './prepare-restore.ts'
-import type { RestoreScope } from './restore-scope.ts'
+import { volumeById } from '#model/volumes/volume.ts'
+import type { ApiContext } from '../server/api-context.ts'
+import { listOnTarget, type BackupListing } from './backup-listing.ts'
 
-/** The backup that a plan has chosen for a volume, and all that its repository lists. */
-interface Choice {
-  readonly name: string
+/** What the targets have shown to one command, by the id of each repository. */
+export type CommandListings = Map<string, BackupListing>
+
+/** One volume's backup in a run. */
+export interface RunMember {
   readonly backup: Backup
-  readonly listed: readonly Backup[]
+  readonly listing: BackupListing
 }
 
+/** A run as one target has it. */
+export interface ListedRun {
+  readonly members: readonly RunMember[]
+  readonly isComplete: boolean
+}
+
+const maxConcurrentListings = 4
+
+const listingsByCommand = new QuickLRU<string, CommandListings>({ maxSize: 8, maxAge: 600_000 })
+
 /**
- * Prepares the parts of a stack's restore. If one has to take an earlier run, it prepares them again with that run.
+ * Returns the listings that the requests of one command share. Otherwise each task of a stack would cost
+ * a run of restic for each of the stack's volumes.
  *
- * @param prepare - Gets the `At` of each task that has to go back.
+ * @param command - A random id that the client has chosen, or null.
  */
-export async function prepareInSameRun(
-  view: ClusterView,
-  prepare: (timeOf: (scope: RestoreScope) => string | undefined) => Promise<PreparedRestore[]>,
-): Promise<PreparedRestore[]> {
-  const limitsMs = new Map<string, number>()
-  const timeOf = ({ owners }: RestoreScope): string | undefined => {
-    const times = owners.flatMap(({ name }) => limitsMs.get(name) ?? [])
-    return times.length === 0 ? undefined : formatRfc3339(Math.min(...times))
-  }
-
-  // Each round lowers a limit to the time of a listed backup, so the rounds end.
-  for (let isLowered = false; ; isLowered = false) {
-    const parts = await prepare(timeOf)
-    const choices = choicesOf(view, parts)
-    for (const ahead of choices) {
-      for (const { backup } of choices.filter((it) => hasFallenBehind(it, ahead))) {
-        if (backup.AtMs >= (limitsMs.get(ahead.name) ?? Infinity)) continue
-        limitsMs.set(ahead.name, backup.AtMs)
-        isLowered = true
-      }
-    }
-    if (!isLowered) return parts
-  }
+export function listingsOfCommand(command: string | null): CommandListings {
+  if (command === null) return new Map()
+  const listings: CommandListings = listingsByCommand.get(command) ?? new Map()
+  listingsByCommand.set(command, listings)
+  return listings
 }
 
-function choicesOf({ catalog }: ClusterView, parts: readonly PreparedRestore[]): Choice[] {
-  return parts
-    .flatMap(({ plan }) => plan.Backups)
-    .flatMap(({ Volume: name, Target, Repository, TakenAt }) => {
-      const { Backups: listed = [] } =
-        repositoriesOf(catalog).find((it) => it.Target === Target && hasFolder(it, Repository)) ??
-        {}
-      const backup = listed.find(({ AtMs }) => AtMs === Date.parse(TakenAt))
-      return backup === undefined ? [] : { name, backup, listed }
-    })
-}
+const idOf = ({ Target, Name }: BackupRepository): string => repositoryId(Target, Name)
 
-const inRunOf = ({ backup }: Choice, { listed }: Choice): Backup | undefined =>
-  listed.find(({ Run }) => Run !== undefined && Run.ID === backup.Run?.ID)
+/** Returns the listing that the catalog alone gives. */
+const unasked = (repository: BackupRepository): BackupListing => ({
+  repository,
+  backups: repository.Backups,
+  unlisted: [],
+  errors: new Map(),
+  unreadable: new Map(),
+})
 
 /**
- * Whether a volume has passed over the run of another, which can follow it. A shrunken backup is no
- * reason to follow, because an emptied spool must not hold its database back.
+ * Returns the run of each backup of a listing that was taken with other volumes.
+ *
+ * @param known - With it, the target is asked for those volumes' backups too, and the answers are added.
  */
-function hasFallenBehind(choice: Choice, ahead: Choice): boolean {
-  const passedOver = inRunOf(ahead, choice)
-  if (passedOver === undefined || isShrunken(passedOver)) return false
-  return choice.backup.AtMs < ahead.backup.AtMs && inRunOf(choice, ahead) !== undefined
+export async function listRuns(
+  context: ApiContext,
+  view: ClusterView,
+  own: BackupListing,
+  known: CommandListings | undefined,
+): Promise<Map<Backup, ListedRun>> {
+  const { Target, Backups } = own.repository
+  const runIds = new Set(Backups.flatMap(({ Run }) => Run?.ID ?? []))
+  const others = repositoriesOf(view.catalog)
+    .filter((it) => it.Target === Target && idOf(it) !== idOf(own.repository))
+    .filter((it) => it.Backups.some(({ Run }) => runIds.has(Run?.ID ?? '')))
+
+  // A silent target would make each question wait, and an operator may delete the folders of a removed volume.
+  const listingOf = async (repository: BackupRepository): Promise<BackupListing> => {
+    const isInUse = volumeById(view.catalog, sourceVolumeIdOf(repository)) !== undefined
+    if (known === undefined || !isInUse) return unasked(repository)
+    if (!known.has(idOf(repository)) && own.errors.size === 0) {
+      known.set(idOf(repository), await listOnTarget(context, view, repository))
+    }
+    return known.get(idOf(repository)) ?? unasked(repository)
+  }
+  known?.set(idOf(own.repository), own)
+  const listings = [own, ...(await pMap(others, listingOf, { concurrency: maxConcurrentListings }))]
+
+  const complete = backupsOfCompleteRuns(listings.map((it) => ({ Target, Backups: it.backups })))
+  const members = listings.flatMap((listing) =>
+    listing.backups.map((backup): RunMember => ({ backup, listing })),
+  )
+  const byRun = Map.groupBy(members, ({ backup }) => backup.Run?.ID)
+  return new Map(
+    own.backups
+      .filter(({ Run }) => Run !== undefined)
+      .map((it) => [it, { members: byRun.get(it.Run?.ID) ?? [], isComplete: complete.has(it) }]),
+  )
 }

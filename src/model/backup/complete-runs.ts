@@ -2,7 +2,7 @@
 // backups of two runs may have rows without their files.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
-import { repositoriesOf, type Backup, type BackupRepository } from './repository.ts'
+import { isShrunken, repositoriesOf, type Backup, type BackupRepository } from './repository.ts'
 
 type ListedBackups = Pick<BackupRepository, 'Target' | 'Backups'>
 
@@ -45,3 +45,18 @@ export const completenessOn =
   (catalog: CatalogReader, target: string): ((backup: Backup) => boolean) =>
   ({ Run }) =>
     Run === undefined || completeRunsIn(repositoriesOf(catalog)).has(`${target} ${Run.ID}`)
+
+const shrunkenRunsIn = memoize((repositories: readonly BackupRepository[]): Set<string> => {
+  const shrunken = repositories.flatMap(({ Backups }) => Backups.filter(isShrunken))
+  return new Set(shrunken.flatMap(({ Run }) => Run?.ID ?? []))
+})
+
+/** Tests of a backup by its run. Retention also counts the backups that pass each test apart from the others. */
+export type RunTests = readonly ((backup: Backup) => boolean)[]
+
+/** Returns the tests that keep the complete runs of a target, and among them those without a shrunken backup. */
+export function runTestsOn(catalog: CatalogReader, target: string): RunTests {
+  const isComplete = completenessOn(catalog, target)
+  const shrunken = shrunkenRunsIn(repositoriesOf(catalog))
+  return [isComplete, (it) => it.Run !== undefined && isComplete(it) && !shrunken.has(it.Run.ID)]
+}

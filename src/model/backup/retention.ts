@@ -1,6 +1,7 @@
 // Decides which backups of a repository are removed after a good one was added. It counts only the
 // catalog's list, because a worker can give a snapshot any time and any tag.
 import { backupSettingsOf, type KeepPolicy } from '../labels/backup-labels.ts'
+import type { RunTests } from './complete-runs.ts'
 import { folderOf, isShrunken } from './repository.ts'
 import type { Backup, BackupRepository, BackupRun } from './repository.ts'
 import { maxFoundBackups, maxMissingDays, maxRemovedBackups } from './run-record.ts'
@@ -67,9 +68,6 @@ function isLeftover(
 const hasExpired = ({ Expired }: Pick<BackupRepository, 'Expired'>, { id }: TargetSnapshot) =>
   Expired?.includes(id.slice(0, 8)) === true
 
-/** Tells whether a backup belongs to a complete run; see `completenessOn`. */
-type Completeness = (backup: Backup) => boolean
-
 /** Returns the expired backups whose snapshot no other backup of `listed` has, one for each snapshot. */
 function withOwnSnapshot(expired: readonly Backup[], listed: readonly Backup[]): Backup[] {
   const keptIds = new Set(listed.flatMap((it) => (expired.includes(it) ? [] : it.ID)))
@@ -102,7 +100,7 @@ export function planPruning(
   repository: BackupRepository & { readonly Run: BackupRun },
   snapshots: readonly TargetSnapshot[],
   clusterId: string,
-  isComplete?: Completeness,
+  runTests?: RunTests,
 ): PruningPlan {
   const { Run, Backups, Labels = {}, RecoveredFolders } = repository
   const isOurs = ({ tags }: TargetSnapshot): boolean => tags.includes(clusterTag(clusterId))
@@ -114,7 +112,7 @@ export function planPruning(
 
   const [added, ...listed] = Backups
   if (added === undefined || Run.Pruning?.Error !== undefined) {
-    const removable = removableWithoutBackup(repository, snapshots, isComplete)
+    const removable = removableWithoutBackup(repository, snapshots, runTests)
     const forget = withLeftovers(removable.filter(isOurs))
     return { isConfirmed: false, forget, missing: [], dropped: [] }
   }
@@ -127,7 +125,7 @@ export function planPruning(
 
   const present = listed.filter((it) => find(it) !== undefined)
   const { keep } = backupSettingsOf(Labels)
-  const expired = withOwnSnapshot(expiredBackups(added, present, keep, isComplete), Backups)
+  const expired = withOwnSnapshot(expiredBackups(added, present, keep, runTests), Backups)
   const others = snapshots.filter(
     (it) => RecoveredFolders?.includes(it.folder) && !isOurs(it) && it.timeMs < Run.StartedAtMs,
   )
@@ -139,7 +137,7 @@ export function planPruning(
   ])
   const absent = listed.filter((it) => !present.includes(it))
   // A lost cluster has gone on pruning after it saved its list.
-  const due = RecoveredFolders ? listed : expiredBackups(added, listed, keep, isComplete)
+  const due = RecoveredFolders ? listed : expiredBackups(added, listed, keep, runTests)
   // It may have emptied an earlier folder. A later backup shows that the target itself is not empty.
   const isOutlived = ({ AtMs }: Backup): boolean =>
     RecoveredFolders !== undefined &&
@@ -179,7 +177,7 @@ export const isSnapshotOfRun = (
  */
 export function withoutExpiredBackups(
   repository: BackupRepository,
-  isComplete: Completeness,
+  runTests: RunTests,
   mayRemove: (backup: Backup) => boolean,
 ): BackupRepository {
   const { Backups: listed, Labels = {}, Expired: earlier = [] } = repository
@@ -187,7 +185,7 @@ export function withoutExpiredBackups(
   if (newest === undefined) return repository
 
   const present = others.filter(({ MissingSinceMs }) => MissingSinceMs === undefined)
-  const expired = expiredBackups(newest, present, backupSettingsOf(Labels).keep, isComplete)
+  const expired = expiredBackups(newest, present, backupSettingsOf(Labels).keep, runTests)
   const unneeded = withOwnSnapshot(expired, listed)
   const spared = new Set(unneeded.flatMap((it) => (mayRemove(it) ? [] : it.ID)))
 
@@ -214,7 +212,7 @@ export function hasExpiredBackups({
 function removableWithoutBackup(
   repository: BackupRepository & { readonly Run: BackupRun },
   snapshots: readonly TargetSnapshot[],
-  isComplete?: Completeness,
+  runTests?: RunTests,
 ): TargetSnapshot[] {
   const { Run, Backups, Labels = {} } = repository
   const find = (backup: Backup) => snapshotOf(repository, backup, snapshots)
@@ -224,8 +222,8 @@ function removableWithoutBackup(
   const { keep } = backupSettingsOf(Labels)
   const expired =
     Run.Pruning.Upload === 'full'
-      ? expiredBackups({ ...newest, AtMs: Run.StartedAtMs }, present, keep, isComplete)
-      : expiredBackups(newest, earlier, keep, isComplete)
+      ? expiredBackups({ ...newest, AtMs: Run.StartedAtMs }, present, keep, runTests)
+      : expiredBackups(newest, earlier, keep, runTests)
   const removable = expired.filter((it) => it !== newest)
   return withOwnSnapshot(removable, Backups).flatMap((it) => find(it) ?? [])
 }
@@ -253,7 +251,7 @@ const periodOf: Readonly<Record<keyof KeepPolicy, (atMs: number, index: number) 
  *
  * Dumps and files are counted apart, and the newest verified backup of each stays. So does one that
  * is dated after `added`, because either clock may be the wrong one. The good backups are also
- * counted without the shrunken ones, and those of complete runs without the others, which therefore displace none of them.
+ * counted without the shrunken ones, and those that pass one of `runTests` without the others, which therefore displace none of them.
  *
  * @param earlier - The repository's other backups, in any order.
  */
@@ -261,14 +259,15 @@ export function expiredBackups(
   added: Backup,
   earlier: readonly Backup[],
   policy: KeepPolicy,
-  isComplete: Completeness = () => true,
+  runTests: RunTests = [],
 ): Backup[] {
   const counted = earlier
     .filter(({ AtMs, IsDump }) => AtMs <= added.AtMs && IsDump === added.IsDump)
     .toSorted((left, right) => right.AtMs - left.AtMs)
   const kept = new Set([counted.find(({ VerifiedAtMs }) => VerifiedAtMs !== undefined)])
   const all = [added, ...counted]
-  for (const backups of [all, all.filter((it) => !isShrunken(it)), all.filter(isComplete)]) {
+  const tests = [(it: Backup) => !isShrunken(it), ...runTests]
+  for (const backups of [all, ...tests.map((test) => all.filter(test))]) {
     for (const [rule, count] of Object.entries(policy) as [keyof KeepPolicy, number][]) {
       const periods = Map.groupBy(backups, ({ AtMs }, at) => periodOf[rule](AtMs, at))
       for (const [newest] of [...periods.values()].slice(0, count)) kept.add(newest)

@@ -64,6 +64,18 @@ export function withAcceptedSize(body: BackupRepository): BackupRepository {
   return { ...body, Backups }
 }
 
+/**
+ * Whether the shrunken ones among the backups of a run had most of its data. An emptied database then
+ * counts, and an emptied spool beside a database does not.
+ */
+export function isMostlyLost(backups: readonly Backup[]): boolean {
+  const balance = backups.reduce(
+    (sum, { ShrunkFromBytes, Bytes = 0 }) => sum + (ShrunkFromBytes ?? -Bytes),
+    0,
+  )
+  return balance > 0
+}
+
 /** Describes the loss of size of a shrunken backup, such as `20B, after 2MB before`. */
 export const describeShrinkage = ({ Bytes = 0, ShrunkFromBytes = 0 }: Backup): string =>
   `${humanBytes(Bytes)}, after ${humanBytes(ShrunkFromBytes)} before`

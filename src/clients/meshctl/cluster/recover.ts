@@ -1,4 +1,5 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
+import { randomUUID } from 'node:crypto'
 import { countOf, listOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
 import type {
@@ -39,6 +40,8 @@ type OnFailure = (name: string, cause: unknown) => void
 /** A session whose `repeat` runs a step again while the cluster or the target is unavailable. */
 interface RecoverySession extends Session {
   readonly repeat: Repeat
+  /** The id of this command in its failovers. */
+  readonly command: string
 }
 
 /**
@@ -59,7 +62,7 @@ export async function recoverCluster(
   flags: RecoverFlags,
 ): Promise<void> {
   const repeat = createRepeat(plainSession, { maxOutageMinutes, isInterruption: isTransient })
-  const session: RecoverySession = { ...plainSession, repeat }
+  const session: RecoverySession = { ...plainSession, repeat, command: randomUUID() }
   const { client, io } = session
   // A daemon that is absent, or in no cluster, is an error at once.
   const { Swarm } = await client.call('GET /info')
@@ -261,13 +264,14 @@ function describeVolume(
 
 /** Returns the plans for the volumes that still wait for their backups. The restore itself reports a failure. */
 async function planFailovers(
-  { client }: Session,
+  { client, command }: RecoverySession,
   volumes: readonly LostVolume[],
   At: string | undefined,
 ): Promise<VolumeRestorePlan[]> {
   const plans: VolumeRestorePlan[] = []
   for (const { ID, NodeID: Node } of volumes.filter(({ FoundOn }) => FoundOn === undefined)) {
-    const planning = client.call('POST /mesh/volumes/{}/failover', ID, { body: { At, Node } })
+    const options = { query: { command }, body: { At, Node } }
+    const planning = client.call('POST /mesh/volumes/{}/failover', ID, options)
     await planning.then(
       (plan) => plans.push(plan),
       () => {},
@@ -289,7 +293,7 @@ async function restoreVolumes(
   At: string | undefined,
   fail: OnFailure,
 ): Promise<void> {
-  const { client, io } = session
+  const { client, io, command } = session
   const transfers = new Map<string, string>()
   const start = async ({ ID, Name, NodeID, FoundOn }: LostVolume): Promise<void> => {
     if (FoundOn !== undefined) throw undecided(Name, FoundOn)
@@ -299,7 +303,8 @@ async function restoreVolumes(
     if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) return
 
     const request = { At, Node: NodeID }
-    const plan = await client.call('POST /mesh/volumes/{}/failover', ID, { body: request })
+    const options = { query: { command }, body: request }
+    const plan = await client.call('POST /mesh/volumes/{}/failover', ID, options)
     // The first plan may have failed, so that this image has not returned.
     const [changed] = plan.ChangedImages ?? []
     if (changed) throw new CommandError(exitCodes.conflict, { what: describeChangedImage(changed) })

@@ -1,4 +1,5 @@
 // `volume restore node/NAME`: the failover of all volumes that wait for a lost node.
+import { randomUUID } from 'node:crypto'
 import type { BackupFilter, VolumeRestorePlan } from '#model/responses/recovery.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { parseBackupTime } from '../flags/backup-time.ts'
@@ -154,10 +155,11 @@ async function planFailovers(
     .toSorted((a, b) => (b.LastBackupAt ?? '').localeCompare(a.LastBackupAt ?? ''))
 
   const failovers: TaskFailover[] = []
+  const query = { command: randomUUID() }
   for (const volume of candidates) {
     if (isPlanned(failovers, volume)) continue
     await attempt(volume, async () => {
-      const plan = await client.call('POST /mesh/volumes/{}/failover', volume.ID, { body })
+      const plan = await client.call('POST /mesh/volumes/{}/failover', volume.ID, { query, body })
       // Each plan is made without the others, so all would name the same node. The manager chooses again
       // at the start, unless the operator has to prepare a folder on the planned node.
       const needsFolder = volumes.some(({ ID, Device }) => Device && plan.VolumeIDs.includes(ID))

@@ -13,7 +13,7 @@ import {
   type BackupRepository,
   type BackupRun,
 } from '#model/backup/repository.ts'
-import { completenessOn } from '#model/backup/complete-runs.ts'
+import { runTestsOn } from '#model/backup/complete-runs.ts'
 import {
   hasExpiredBackups,
   wasPrunedToday,
@@ -248,7 +248,7 @@ function withoutExpired(
     it.AtMs >= (stored?.createdAtMs ?? Infinity) &&
     (it.Run !== undefined ||
       !backupsOfCommonRuns(catalog, body.Volume?.ID ?? '', body.Target).includes(it.ID))
-  return withoutExpiredBackups(body, completenessOn(catalog, body.Target), mayRemove)
+  return withoutExpiredBackups(body, runTestsOn(catalog, body.Target), mayRemove)
 }
 
 /** Takes the snapshots that a pruning has removed off both lists. */

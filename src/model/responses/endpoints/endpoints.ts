@@ -280,6 +280,8 @@ export interface Endpoints extends DataEndpoints {
     response: recovery.VolumeRestorePlan | recovery.StackRestorePlan
   }
   'POST /mesh/volumes/{}/failover': {
+    /** The requests with the same random `command` share what the targets have shown. */
+    query: { command?: string }
     body: recovery.VolumeRestoreRequest
     response: recovery.VolumeRestorePlan
   }

@@ -4,7 +4,7 @@ import { imagesFolder } from '#model/backup/image-snapshots.ts'
 import { blobsOf } from '#model/images/image.ts'
 import { neededImagesOf } from '#model/images/retention.ts'
 import { folderOf, foldersOf, toRunError } from '#model/backup/repository.ts'
-import { completenessOn } from '#model/backup/complete-runs.ts'
+import { runTestsOn } from '#model/backup/complete-runs.ts'
 import {
   isSnapshotOfRun,
   planPruning,
@@ -146,8 +146,8 @@ async function prune(
   const Backups = item.Backups.filter(
     ({ ID, Folder = item.Name }) => !errors.has(Folder) && !reasons.has(ID),
   )
-  const isComplete = completenessOn(context.catalog(), item.Target)
-  const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId, isComplete)
+  const runTests = runTestsOn(context.catalog(), item.Target)
+  const plan = planPruning({ ...item, Backups }, snapshots, context.clusterId, runTests)
   const Found = errors.size === 0 ? plan.found : undefined
   const removed: string[] = []
   // The volumes of a task are restored together, so their last common run outlasts its retention.

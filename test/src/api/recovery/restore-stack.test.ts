@@ -191,33 +191,6 @@ test('a run that is complete only on a lost target does not count on the other',
   assert.doesNotMatch(out + err, /not complete/)
 })
 
-test('a damaged backup takes the whole stack to the run before, and a shrunken one does not', async () => {
-  await using cluster = await startStack()
-  const { mesh } = cluster.api
-  const [first, second] = [30, 5].map((hours) => snapshotOf('0', hours).timeMs)
-  function list(newestRows: object): void {
-    const lists = {
-      files: [inRun('b', second), inRun('a', first)],
-      rows: [{ ...inRun('d', second), ...newestRows }, inRun('c', first)],
-    }
-    for (const it of repositoriesOf(mesh.view().catalog)) {
-      const Backups = it.Volume?.Name === 'rows' ? lists.rows : lists.files
-      mesh.apply([updateRepository(mesh.view().catalog, { ...it, Backups })])
-    }
-  }
-
-  list({ Bytes: 0, ShrunkFromBytes: 10 })
-  assert.deepEqual((await cluster.restore()).snapshots, ['bbbbbbbb', 'cccccccc'])
-
-  list({})
-  const rows = [snapshotOf('c', 30), { ...snapshotOf('d', 5), isDamaged: true as const }]
-  cluster.targets.set('s3:host/offsite/volume-rows-rows0000', rows)
-  const { snapshots, out, err } = await cluster.restore()
-  assert.deepEqual(snapshots, ['aaaaaaaa', 'cccccccc'])
-  assert.match(out + err, /backup dddddddd .* is newer, but cannot be read/)
-  assert.doesNotMatch(out, /apart/)
-})
-
 test("a volume's name selects the dump beside it, and a restore still takes the files", async () => {
   await using cluster = await startStack()
   const dump = { ...snapshotOf('e', 1, 'dump'), content: Buffer.from('insert') }

@@ -117,6 +117,20 @@ describe("a stack's run", () => {
     assert.deepEqual(completeTimesOf(cluster, 'rows'), complete)
   })
 
+  test('with a shrunken backup displaces the last good one of no volume', () => {
+    const cluster = startShop()
+    const run = (Bytes: number): void => {
+      const ID = cluster.repository('rows').Run?.ID ?? ''
+      cluster.reportRun('rows', { Result: 'stored', ID, AtMs: cluster.nowMs, Bytes })
+      for (const name of ['rows', 'files']) cluster.reportRun(name)
+      startNext(cluster)
+    }
+    for (const _ of [1, 2]) run(50e6)
+    const [lastGoodMs = 0] = completeTimesOf(cluster, 'files')
+    for (let count = 0; count < 6; count++) run(0)
+    assert.ok(completeTimesOf(cluster, 'files').includes(lastGoodMs))
+  })
+
   test('is followed by one backup of the state, and so is a deploy, a removal or a failover', () => {
     const cluster = startShop()
     runOnce(cluster)

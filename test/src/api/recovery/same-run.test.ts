@@ -1,0 +1,149 @@
+// The restore of a stack, of a lost node and of a lost cluster take the same run.
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
+import type { Backup } from '#model/backup/repository.ts'
+import { namespaceLabel } from '#model/service.ts'
+import { completeTransfer } from '#model/volumes/transfer-groups.ts'
+import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { password, snapshotOf, startCluster, type FakeTargets } from './backed-up-cluster.ts'
+
+type Cluster = Awaited<ReturnType<typeof startCluster>>
+
+/** How the newest backup of `rows` differs from a good one. */
+type Flaw = Partial<Backup> & { readonly isDamaged?: true }
+
+const earlierRun = 'files a, rows c'
+const newestRun = 'files b, rows d'
+const damaged: Flaw = { isDamaged: true }
+const emptiedDatabase: Flaw = { Bytes: 0, ShrunkFromBytes: 50e6 }
+const emptiedSpool: Flaw = { Bytes: 0, ShrunkFromBytes: 2e6 }
+
+/** Starts the stack `app` on n2, with two runs of `files`, which has 10 MB, and of `rows`. */
+async function startStack({ isDamaged, ...newest }: Flaw): Promise<Cluster> {
+  const cluster = await startCluster()
+  cluster.addTarget('offsite')
+  const times = [30, 5].map((hours) => snapshotOf('0', hours).timeMs)
+
+  for (const [Source, digits] of Object.entries({ files: ['a', 'b'], rows: ['c', 'd'] })) {
+    const Name = `app_${Source}`
+    const Mounts = [{ Type: 'volume', Source, Target: '/data' }]
+    await cluster.api.call('POST', '/services/create', {
+      Name,
+      Labels: { [namespaceLabel]: 'app' },
+      TaskTemplate: { ContainerSpec: { Image: Name, Mounts } },
+    })
+    cluster.addVolume(Source, Name)
+
+    const snapshots = digits.map((digit, at) => ({
+      ...snapshotOf(digit, 0),
+      timeMs: times[at] ?? 0,
+      ...(digit === 'd' && isDamaged && { isDamaged }),
+    }))
+    const Backups = snapshots.toReversed().map(({ id, timeMs }) => ({
+      ID: id.slice(0, 8),
+      AtMs: timeMs,
+      Run: { ID: `${timeMs}`, Size: 2 },
+      Bytes: 10e6,
+      ...(id.startsWith('d') && newest),
+    }))
+    cluster.addBackups('offsite', Source, snapshots, { Backups })
+  }
+  return cluster
+}
+
+/** Runs a command, and does the work of the nodes and the leader. `restored` names the backups that it took. */
+async function run({ api: { mesh, socketPath } }: Cluster, ...args: string[]) {
+  const taken: string[] = []
+  const onSleep = (): void => {
+    for (const volume of volumesOf(mesh.view().catalog)) {
+      const { StackRestore: _hold, ...body } = volume.body
+      if (body.Transfer?.Source.Kind !== 'backup') continue
+      taken.push(`${volume.name} ${body.Transfer.Source.Snapshot[0]}`)
+      const now = new Date().toISOString()
+      const ended = completeTransfer(mesh.view().catalog, body, body.Transfer, now)
+      mesh.apply([updateVolume(volume, ended)])
+    }
+  }
+  const options = { onSleep, secret: password, hasVirtualTime: true }
+  const { out, err } = await meshctl(socketPath, args, options)
+  return { out, err, restored: taken.toSorted().join(', ') }
+}
+
+function restoreNode(cluster: Cluster, ...flags: string[]) {
+  cluster.api.mesh.setMember(cluster.node(1), 'dead')
+  return run(cluster, 'volume', 'restore', 'node/n2', ...flags)
+}
+
+const restoreStack = (cluster: Cluster, ...flags: string[]) =>
+  run(cluster, 'volume', 'restore', 'app', ...flags)
+
+async function recover({ api: { mesh }, targets }: Cluster, ...flags: string[]) {
+  const state = takeSnapshot(mesh.view().catalog, { clusterId: 'lost', takenAtMs: Date.now() })
+  // Fake clusters generate the same ids.
+  const text = mesh.nodeIds.reduce(
+    (json, id) => json.replaceAll(id, `0${id.slice(0, -1)}`),
+    JSON.stringify(state),
+  )
+  const content = Buffer.concat(await encodeSnapshot(JSON.parse(text) as typeof state))
+  targets.set('s3:host/offsite/cluster', [{ ...snapshotOf('f', 1), content }])
+  await using fresh = await startCluster(targets, ['n2'])
+  return await run(fresh, 'cluster', 'recover', 's3:host/offsite', ...flags)
+}
+
+for (const [subject, restore] of Object.entries({
+  stack: restoreStack,
+  node: restoreNode,
+  cluster: recover,
+})) {
+  describe(`the restore of a ${subject}`, () => {
+    for (const [what, flaw, expected, warning] of [
+      ['passes over a run with a damaged backup', damaged, earlierRun, /dddddddd .* cannot be read/],
+      ['passes over a run that has lost most data', emptiedDatabase, earlierRun, /rows has only 0B/],
+      ['takes a run whose smaller volume was emptied', emptiedSpool, newestRun, /d has only 0B/],
+    ] as const) {
+      test(what, async () => {
+        await using cluster = await startStack(flaw)
+        const { restored, err } = await restore(cluster, '--yes')
+        assert.equal(restored, expected, err)
+        assert.match(err, warning)
+      })
+    }
+  })
+}
+
+test('the time that a warning about a shrunken backup offers selects the other run, as a whole', async () => {
+  for (const restore of [restoreStack, restoreNode]) {
+    for (const [flaw, other] of [
+      [emptiedDatabase, newestRun],
+      [emptiedSpool, earlierRun],
+    ] as const) {
+      await using cluster = await startStack(flaw)
+      const { err } = await restore(cluster)
+      const [offer = '', ...others] = err.match(/--at \S+/g) ?? []
+      assert.deepEqual(others, [], err)
+      assert.equal((await restore(cluster, '--yes', ...offer.split(' '))).restored, other)
+    }
+  }
+})
+
+test('a volume that is restored by its name gets its own last good backup', async () => {
+  await using cluster = await startStack(emptiedSpool)
+  assert.equal((await run(cluster, 'volume', 'restore', 'rows', '--yes')).restored, 'rows c')
+})
+
+test('a failover that follows later takes the run of the first', async () => {
+  await using cluster = await startStack(damaged)
+  cluster.api.mesh.setMember(cluster.node(1), 'dead')
+  assert.equal((await run(cluster, 'volume', 'restore', 'rows', '--yes')).restored, 'rows c')
+  assert.equal((await restoreNode(cluster, '--yes')).restored, 'files a')
+})
+
+test('the failovers of one command share what the target has shown', async (t) => {
+  await using cluster = await startStack({})
+  const targets: FakeTargets = cluster.targets
+  const { mock } = t.mock.method(targets, 'get')
+  await restoreNode(cluster)
+  assert.equal(mock.callCount(), 3)
+})
