@@ -1,13 +1,15 @@
 // What `meshctl stack deploy` knows about a service, and the spec does not tell. Like the mark of a
 // deploy, these labels are no settings: they change only together with something else.
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { ServiceSpec } from './docker.ts'
 
 const choicesLabel = 'meshd.stack.chosen'
 const nodeLabel = 'meshd.stack.node'
 const homeLabel = 'meshd.stack.home'
+const pathsLabel = 'meshd.stack.paths'
 
 /** The labels that hold the notes. */
-export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel, homeLabel]
+export const deployNoteLabels: readonly string[] = [choicesLabel, nodeLabel, homeLabel, pathsLabel]
 
 /** What the user has asked for, and is no default: `--compat swarm`, an update order or a failure action. */
 export type DeployChoice = 'swarm' | 'start-first' | 'rollback'
@@ -19,7 +21,11 @@ export interface DeployNotes {
   readonly node?: string | undefined
   /** The constraints of the stack's services with data. The leader has yet to see those that start later. */
   readonly homeConstraints?: readonly string[]
+  readonly folders?: ProjectFolders | undefined
 }
+
+/** By its path on the node: how the project names a folder that a service writes to, such as `./data`. */
+export type ProjectFolders = Readonly<Record<string, string>>
 
 /** Whether the deploy has noted a choice. */
 export const hasChosen = ({ Labels }: ServiceSpec, choice: DeployChoice): boolean =>
@@ -32,14 +38,21 @@ export const projectNodeOf = ({ Labels }: ServiceSpec): string | undefined => La
 export const homeConstraintsOf = ({ Labels }: ServiceSpec): string[] =>
   Labels?.[homeLabel]?.split(',') ?? []
 
+/** Returns how the project of a service names a folder of the node, if it does so by a relative path. */
+export function projectFolderOf({ Labels }: ServiceSpec, path: string): string | undefined {
+  const relative = parseJsonObject(Labels?.[pathsLabel] ?? '')?.[path]
+  return typeof relative === 'string' ? relative : undefined
+}
+
 /** Adds the notes to a spec. */
 export function withDeployNotes(spec: ServiceSpec, notes: DeployNotes): ServiceSpec {
-  const { choices, node, homeConstraints = [] } = notes
+  const { choices, node, homeConstraints = [], folders } = notes
   const Labels = {
     ...spec.Labels,
     ...(choices.length > 0 && { [choicesLabel]: choices.join(',') }),
     ...(node !== undefined && { [nodeLabel]: node }),
     ...(homeConstraints.length > 0 && { [homeLabel]: homeConstraints.join(',') }),
+    ...(folders !== undefined && { [pathsLabel]: JSON.stringify(folders) }),
   }
   return { ...spec, Labels }
 }

@@ -1,8 +1,10 @@
 // The restore of a stack's backups into the volumes of another stack, such as one for staging.
 import { generateId } from '#mesh/base/ids.ts'
+import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { StackRestorePlan, VolumeRestoreRequest } from '#model/responses/recovery.ts'
-import { stackOfService } from '#model/service.ts'
+import { servicesInStack, stackOfService } from '#model/service.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { maxVolumeNameLength } from '#model/volumes/mounts.ts'
 import { nameInCopy, type StackCopy } from '#model/volumes/stack-copy.ts'
 import { volumesOfStack } from '#model/volumes/stack-restore.ts'
@@ -95,8 +97,19 @@ export async function restoreStackCopy(
       State: 'planned',
     })),
     LeftAlone: mountsOf(view, stack).filter((name) => !sources.some((it) => it.name === name)),
-    Warnings: [],
+    Warnings: warnOfHostPaths(
+      view,
+      all.filter((it) => isRestorable(view, it) && !sources.includes(it)),
+      copy,
+    ),
   }
+}
+
+/** Names the files and folders that are left alone only because the copy is not deployed yet. */
+function warnOfHostPaths(view: ClusterView, left: readonly VolumeView[], copy: string): string[] {
+  const paths = left.map(({ name }) => name).filter(isKeptFolder)
+  if (paths.length === 0 || servicesInStack(view.catalog, copy).length > 0) return []
+  return [`if ${copy} gets other paths for ${listOf(paths)}, repeat this command after its deploy`]
 }
 
 const oneByOne = 'restore each volume by its name, with --as'

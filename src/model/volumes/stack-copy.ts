@@ -1,6 +1,7 @@
 // Which volume of a second stack, such as one for staging, corresponds to a volume of a stack.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { effectiveSpecOf, mountAt, nameForPath, projectPathLabel } from '../anonymous-volumes.ts'
+import { projectFolderOf } from '../deploy-notes.ts'
 import { cleanPath } from '../formats/posix-path.ts'
 import { serviceByName, stackOfService } from '../service.ts'
 import { usesByName, volumeMountsOf, type VolumeUse } from './users.ts'
@@ -14,7 +15,7 @@ export interface StackCopy {
 /**
  * Returns the name that the copy has, or would get, for a volume of the stack.
  *
- * @returns Null if both stacks use the same volume, as with a fixed name or a path of the host.
+ * @returns Null if both stacks use the same volume, as with a fixed name or an absolute path.
  */
 export function nameInCopy(catalog: CatalogReader, name: string, stacks: StackCopy): string | null {
   const uses = (usesByName(catalog).get(name) ?? []).filter(
@@ -44,12 +45,16 @@ function deployedName(
   return volumeMountsOf(catalog, twin).find(({ target }) => target === mount.target)?.source
 }
 
-/** Returns the name in the copy of a volume that meshd has named: an anonymous one, or a folder of the project. */
+/** Returns the name in the copy of an anonymous volume, or of a folder of the project. */
 function derivedName({ service, mount }: VolumeUse, stacks: StackCopy): string | undefined {
   const target = cleanPath(mount.target)
   if (mount.source === nameForPath(service.name, target)) {
     return nameForPath(withPrefix(service.name, stacks), target)
   }
+
+  // The copy's folder is not known yet. Its deploy takes a volume of this name, from any machine.
+  const relative = projectFolderOf(service.body.Spec, mount.source)
+  if (relative !== undefined) return nameForPath(stacks.copy, relative)
 
   const { VolumeOptions } = mountAt(effectiveSpecOf(service.body).TaskTemplate, target) ?? {}
   const folder = VolumeOptions?.Labels?.[projectPathLabel]

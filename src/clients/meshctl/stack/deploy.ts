@@ -221,7 +221,9 @@ async function prepareRollout(
   const final = planDeployment(stack, { ...state, services, data }, { prunes }, new Diagnostics())
   const number = numberOfDeploy(members, final.services)
   const steps = final.services.map((it) => {
-    const noted = withDeployNotes(it.spec, notesOf(stack, it, loaded.mounts.nodes))
+    const { nodes, folders } = loaded.mounts
+    const notes = { ...notesOf(stack, it, nodes), folders: folders.get(it.spec.Name) }
+    const noted = withDeployNotes(it.spec, notes)
     return { ...it, spec: withDeployNumber(noted, number) }
   })
 

@@ -4,7 +4,7 @@ import { mkdirSync } from 'node:fs'
 import { relative } from 'node:path'
 import { Readable } from 'node:stream'
 import { zstdCompressSync } from 'node:zlib'
-import { projectNodeOf } from '#model/deploy-notes.ts'
+import { projectNodeOf, type ProjectFolders } from '#model/deploy-notes.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { maxDataBytes } from '#model/secrets/data-object.ts'
 import { formatStoredCopy } from '#model/secrets/stored-copy.ts'
@@ -40,6 +40,8 @@ export interface ProjectMounts {
   readonly risks: readonly NamedRisk[]
   /** By service: the id of the node whose files it mounts. */
   readonly nodes: ReadonlyMap<string, string>
+  /** By service: the folders of that node to which it writes. */
+  readonly folders: ReadonlyMap<string, ProjectFolders>
   /** The folders to create on this machine, which is a node. */
   readonly missingFolders: readonly string[]
   /** The copies that are too large for their secret, by its name. */
@@ -53,8 +55,8 @@ export async function resolveProjectMounts(
 ): Promise<{ readonly context: ConversionContext; readonly mounts: ProjectMounts }> {
   const { project, diagnostics } = context
   if (relativeMountsOf(project).length === 0) {
-    const mounts = { lines: [], risks: [], nodes: new Map(), missingFolders: [], blobs: new Map() }
-    return { context, mounts }
+    const maps = { nodes: new Map(), folders: new Map(), blobs: new Map() }
+    return { context, mounts: { lines: [], risks: [], missingFolders: [], ...maps } }
   }
 
   const { node, ...cluster } = await readCluster(session, project)
@@ -99,6 +101,7 @@ export async function resolveProjectMounts(
       lines: describeMounts(project, paths).map(escapeLine),
       risks: [...outside].map((path) => outsideRisk(project, path)),
       nodes: nodesOfServices(project, paths, { node, deployed: cluster.deployed }),
+      folders: foldersOfServices(project, paths),
       missingFolders: paths.filter(isMissing).map(({ path }) => path),
       blobs,
     },
@@ -171,6 +174,21 @@ function nodesOfServices(
     if (id) for (const name of names) nodes.set(name, id)
   }
   return nodes
+}
+
+function foldersOfServices(
+  project: ComposeProject,
+  paths: readonly ProjectPath[],
+): Map<string, ProjectFolders> {
+  const folders = new Map<string, ProjectFolders>()
+  for (const { source, relative, local, lines } of paths) {
+    if (source.kind !== 'node' || !['folder', 'empty', 'missing'].includes(local)) continue
+    for (const { service } of lines.filter(({ mount }) => mount.read_only !== true)) {
+      const name = serviceName(project, service)
+      folders.set(name, { ...folders.get(name), [source.path]: relative })
+    }
+  }
+  return folders
 }
 
 const outsideRisk = ({ name }: ComposeProject, path: string): NamedRisk => ({

@@ -77,6 +77,16 @@ test('a stack is restored under the names of its copy, again and again, and stay
   assert.equal(shop.volumes().length, 5)
 })
 
+test('a path of the host is left alone, with the advice to repeat that after the first deploy', async () => {
+  await using shop = await startShop()
+  await shop.addService('shop_wiki', '/srv/wiki', { Type: 'bind' })
+  shop.addVolume('/srv/wiki', 'shop_wiki')
+  shop.addBackups('offsite', '/srv/wiki', [snapshotOf('d', 1)])
+  assert.match((await shop.restore('test')).err, /other paths for \/srv\/wiki, repeat/)
+  await shop.addService('test_db', 'test_rows')
+  assert.doesNotMatch((await shop.restore('test')).err, /repeat/)
+})
+
 test('a failed restore of a copy advises no command that restores the original', async () => {
   await using shop = await startShop()
   const { code, err } = await shop.restore('test', 'test_rows')

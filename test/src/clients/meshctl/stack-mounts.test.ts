@@ -24,6 +24,8 @@ import { parseProjectFile } from '#model/project-data.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { serviceByName } from '#model/service.ts'
 import { nameForPath } from '#model/anonymous-volumes.ts'
+import { nameInCopy } from '#model/volumes/stack-copy.ts'
+import { createVolume } from '#model/volumes/volume.ts'
 import { withMountPoints } from '#node/agent/shipped-folder.ts'
 import { shippedFilesOf, type ReadBlob } from '#node/agent/task-files.ts'
 import { prepareProjectVolumes } from '#node/containers/docker/project-data.ts'
@@ -150,6 +152,21 @@ test("on a node, paths are that node's, and a deploy from elsewhere keeps its da
 
   await succeeded(deploy('ci', { renamed: ['./data:/db', './other:/other'] }, '--prune'))
   assert.deepEqual(mountsOf('renamed'), [`${root}/node/data:/db`, `${named('./other')}:/other`])
+})
+
+test('the restore of a copy can name the volume that its first deploy takes for a folder', async (t) => {
+  const { api, root, deploy } = await setUp(t)
+  await succeeded(deploy('node', { a: ['./data:/data', `${root}/node/fixed:/fixed`] }))
+  const inCopy = (folder: string) =>
+    nameInCopy(api.mesh.view().catalog, `${root}/node/${folder}`, { stack: 's', copy: 't' })
+  const Name = inCopy('data') ?? assert.fail()
+  assert.equal(inCopy('fixed'), null)
+
+  const Home = api.mesh.self
+  api.mesh.apply([createVolume('v'.repeat(25), { Name, Home, Epoch: 1, Services: [] })])
+  const args = ['stack', 'deploy', '-d', '--resolve-image=never', '-c', `${root}/node/c.yml`, 't']
+  const { out } = await meshctl(api.socketPath, [...args, '--dry-run'])
+  assert.ok(out.includes(`mount ./data at t_a:/data: volume ${Name}`), out)
 })
 
 test("a service with a volume learns of the node that has its stack's folders", async (t) => {
