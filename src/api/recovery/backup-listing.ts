@@ -94,7 +94,10 @@ export const isRecovered = (repository: BackupRepository, backup: Backup): boole
   repository.RecoveredFolders?.includes(folderOf(repository, backup)) === true
 
 /** Returns a warning if this backup failed its trial restore, or may share data with one that did. */
-export function doubtAbout(backup: Backup, { repository, backups }: BackupListing): string | undefined {
+export function doubtAbout(
+  backup: Backup,
+  { repository, backups }: BackupListing,
+): string | undefined {
   const failed = unrestorableOf(repository)
   if (failed === undefined || backup.AtMs < failed.AtMs) return undefined
   const subject = backup.ID === failed.ID ? 'this backup' : `the earlier backup ${failed.ID}`

@@ -170,9 +170,7 @@ function explainIncompleteRun(
 
 /** Says how to select a backup. The volumes that are restored together share only its time. */
 const adviseSelecting = ({ ID, AtMs }: Backup, { together }: BackupQuery, what: string): string =>
-  together
-    ? `\`volume restore\` takes ${what} with ${atFlag(AtMs)}`
-    : `--at ${ID} selects ${what}`
+  together ? `\`volume restore\` takes ${what} with ${atFlag(AtMs)}` : `--at ${ID} selects ${what}`
 
 /** Says why a newer backup was passed over for its size. The volumes of a run get the same text. */
 function explainLoss(members: readonly RunMember[], subject: string, query: BackupQuery): string {
@@ -203,11 +201,7 @@ function explainShrunken(chosen: Backup, listing: Listing, query: BackupQuery): 
  * Returns warnings about the backups that are newer than the chosen backup. For each reason to pass
  * a backup over, it names the newest.
  */
-function explainNewer(
-  chosen: Backup,
-  listings: readonly Listing[],
-  query: BackupQuery,
-): string[] {
+function explainNewer(chosen: Backup, listings: readonly Listing[], query: BackupQuery): string[] {
   const { At, isDump } = query
   const newer = listings.flatMap((listing) => {
     const { repository, backups, unlisted, unreadable } = listing
@@ -346,7 +340,8 @@ export async function chooseBackup(
   const [best] = picks
     .flatMap(({ backup, ...listing }) => {
       if (backup === undefined) return []
-      const isOwn = listing.repository.Volume?.ID === owner.id || beside.includes(listing.repository)
+      const isOwn =
+        listing.repository.Volume?.ID === owner.id || beside.includes(listing.repository)
       return { ...listing, backup, rank: (isOwn ? 0 : 16) + rankOf(listing, backup, query) }
     })
     .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
@@ -416,7 +411,8 @@ export async function chooseBackup(
   }
 
   const doubt = doubtAbout(backup, best)
-  if (!isById(query) && beside.length === 0) warnings.push(...compareWithEarlierVolume(best, picks, query))
+  if (!isById(query) && beside.length === 0)
+    warnings.push(...compareWithEarlierVolume(best, picks, query))
   warnings.push(...explainIncompleteRun(owner, backup, later))
   if (doubt !== undefined) warnings.push(doubt)
   warnings.push(...explainShrunken(backup, best, query), ...explainNewer(backup, listings, query))

@@ -37,7 +37,7 @@ function backupVerdicts(catalog: CatalogReader, nowMs: number): Verdict[] {
   const cached = cachedFor(catalog.revision)
   const minute = Math.floor(nowMs / 60_000)
   if (cached.minute === minute) return cached.verdicts
-  const verdicts = backupReportsOf(catalog, nowMs).flatMap(backupConditions)
+  const verdicts = backupConditions(backupReportsOf(catalog, nowMs))
   return Object.assign(cached, { minute, verdicts }).verdicts
 }
 

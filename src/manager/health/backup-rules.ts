@@ -62,6 +62,7 @@ export const backupsCheck: DoctorCheck = {
 function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOverview): Finding[] {
   const addTarget = '`meshctl backup target add`'
   return [
+    ...checkBlockedTargets(reports),
     ...reports.flatMap(checkBackup),
     ...reports.flatMap(checkMissing),
     ...reports.flatMap(checkUnfinished),
@@ -191,18 +192,42 @@ function checkNodes(examination: Examination): Finding[] {
 }
 
 /**
- * Whether a backup is only overdue because its volume's home was removed. No run can cure that, and the
- * finding about the volume has the remedy.
+ * Whether another finding has the remedy for a backup's problem: that about its target, or that about a
+ * volume whose home was removed. No run can cure those.
  */
-const waitsForNewHome = ({ Status, Volume, Mount, Node }: BackupReport): boolean =>
-  Status === 'overdue' && Volume !== undefined && Mount === undefined && Node === undefined
+const isReportedElsewhere = ({
+  Status,
+  Volume,
+  Mount,
+  Node,
+  IsTargetProblem,
+}: BackupReport): boolean =>
+  IsTargetProblem === true ||
+  (Status === 'overdue' && Volume !== undefined && Mount === undefined && Node === undefined)
+
+/** Reports each target whose backups fail or are overdue because it takes none, once for all its repositories. */
+function checkBlockedTargets(reports: readonly BackupReport[]): Condition[] {
+  const blocked = new Map(reports.flatMap((it) => (it.IsTargetProblem ? [[it.Target, it]] : [])))
+  return [...blocked.values()].map(({ Target, Problem: why = '', Hint }) => ({
+    kind: 'backup-failed',
+    id: Target,
+    subject: Target,
+    severity: 'error',
+    what: `no backup reaches target ${Target}`,
+    why,
+    detail: why,
+    hint:
+      Hint ??
+      `start that node, or run \`meshctl backup target update ${Target} --address ADDRESS\``,
+  }))
+}
 
 const alertIdOf = ({ Target, Name }: BackupReport): string => `${Target}/${Name}`
 
 /** Reports the problem of one repository, if it has one. */
 export function checkBackup(report: BackupReport): Condition[] {
   const { Status, Problem: text, Outcomes, Volume, Name, Target, Node } = report
-  if (text === undefined || waitsForNewHome(report)) return []
+  if (text === undefined || isReportedElsewhere(report)) return []
   const name = Volume?.Name ?? Name
   const command = `meshctl backup ${Status === 'unrestorable' ? 'verify' : 'run'} ${name}`
   const usualHint = 'correct the cause'
@@ -229,12 +254,15 @@ export function checkBackup(report: BackupReport): Condition[] {
 }
 
 /**
- * Returns the alert for a repository's problem, if it has one. A notification lacks the whole
- * error, so its hint first says where to find the error.
+ * Returns the alerts for the problems of targets and of repositories. A notification lacks the whole
+ * error of a run, so its hint first says where to find the error.
  */
-export function backupConditions(report: BackupReport): Verdict[] {
-  if (waitsForNewHome(report)) return [undecided('backup-failed', alertIdOf(report))]
-  return checkBackup(report).map((it) => ({ ...it, hint: `see ${listBackups}; ${it.hint}` }))
+export function backupConditions(reports: readonly BackupReport[]): Verdict[] {
+  const ofRepositories = reports.flatMap((report): Verdict[] => {
+    if (isReportedElsewhere(report)) return [undecided('backup-failed', alertIdOf(report))]
+    return checkBackup(report).map((it) => ({ ...it, hint: `see ${listBackups}; ${it.hint}` }))
+  })
+  return [...checkBlockedTargets(reports), ...ofRepositories]
 }
 
 const countVolumes = (some: BackupReport[]): number =>

@@ -84,6 +84,8 @@ export interface BackupReport extends Omit<
   readonly Problem?: string
   /** What to try, if `Problem` is in a manager's own words. The error of a run has its `Remedy`. */
   readonly Hint?: string | undefined
+  /** `Problem` is one of the target, and so that of all its repositories. */
+  readonly IsTargetProblem?: true
   /** Why no run can start or go on now, such as a home that is down. */
   readonly Obstacle?: Problem
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }

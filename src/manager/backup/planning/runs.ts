@@ -12,6 +12,7 @@ import {
 } from '#model/backup/repository.ts'
 import { runRecordKey, type RunRecord } from '#model/backup/run-record.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
+import type { BackupTarget } from '#model/backup/target.ts'
 import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { nodeById } from '#model/node.ts'
 import { describeOperation, findAwaited } from '#model/volumes/operations.ts'
@@ -62,11 +63,8 @@ export const withBackupRequest = (body: BackupRepository): BackupRepository => (
 export const isUpgraded = (catalog: CatalogReader): boolean =>
   nodesOlderThan(catalog, '1.4').length === 0
 
-/** Returns why no run of a volume can start or go on now, or null. */
-export function obstacleOf(
-  { volume, target, body }: BackupSubject,
-  catalog: CatalogReader,
-): Problem | null {
+/** Returns why a target takes no backup now, or null. */
+export function obstacleOfTarget(target: BackupTarget, catalog: CatalogReader): Problem | null {
   if (target.IsReadOnly) {
     return {
       what: `target ${target.Name} is read-only, because it came from another cluster`,
@@ -76,10 +74,17 @@ export function obstacleOf(
   const noStore = explainRemovedStore(catalog, target)
   if (noStore !== null) return noStore
   const store = nodeById(catalog, target.StoreNode ?? '')
-  if (store?.state === 'down') {
-    return { what: `node ${store.name}, which holds target ${target.Name}, is down` }
-  }
-  if (volume === null) return null
+  if (store?.state !== 'down') return null
+  return { what: `node ${store.name}, which holds target ${target.Name}, is down` }
+}
+
+/** Returns why no run of a volume can start or go on now, or null. */
+export function obstacleOf(
+  { volume, target, body }: BackupSubject,
+  catalog: CatalogReader,
+): Problem | null {
+  const ofTarget = obstacleOfTarget(target, catalog)
+  if (ofTarget !== null || volume === null) return ofTarget
   if (body.DumpOf && !isUpgraded(catalog)) {
     return {
       what: 'a dump beside the files needs meshd 1.4 on every node',

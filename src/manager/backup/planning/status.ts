@@ -24,7 +24,7 @@ import { servicesOf, type ServiceView } from '#model/service.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { skippedMountsOf } from './gaps.ts'
-import { obstacleOf } from './runs.ts'
+import { obstacleOf, obstacleOfTarget } from './runs.ts'
 
 /**
  * Lower bound of how late a backup may be. A backup is overdue once it is late by its own interval,
@@ -128,7 +128,7 @@ function statusOf(
   subject: BackupSubject,
   catalog: CatalogReader,
   nowMs: number,
-): Pick<BackupReport, 'Status' | 'Problem' | 'Hint'> {
+): Pick<BackupReport, 'Status' | 'Problem' | 'Hint' | 'IsTargetProblem'> {
   const { isOff, targets } = subject.settings
   if (!isOff && targets?.every((name) => backupTargetByName(catalog, name) === undefined)) {
     const Problem = 'mesh.backup.target names no existing target'
@@ -137,7 +137,8 @@ function statusOf(
 
   if (!subject.isCovered) return { Status: 'off' }
   const noStore = explainRemovedStore(catalog, subject.target)
-  if (noStore !== null) return { Status: 'failed', ...problemFields(noStore) }
+  if (noStore !== null)
+    return { Status: 'failed', ...problemFields(noStore), IsTargetProblem: true }
 
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes
@@ -146,7 +147,8 @@ function statusOf(
   }
   if (isOverdue(subject, catalog, nowMs)) {
     const obstacle = obstacleOf(subject, catalog) ?? { what: 'no run has ended since it was due' }
-    return { Status: 'overdue', ...problemFields(obstacle) }
+    const cause = obstacleOfTarget(subject.target, catalog) && ({ IsTargetProblem: true } as const)
+    return { Status: 'overdue', ...problemFields(obstacle), ...cause }
   }
 
   const shrinkage = explainShrinkage(subject.body)

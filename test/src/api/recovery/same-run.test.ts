@@ -99,8 +99,18 @@ for (const [subject, restore] of Object.entries({
 })) {
   describe(`the restore of a ${subject}`, () => {
     for (const [what, flaw, expected, warning] of [
-      ['passes over a run with a damaged backup', damaged, earlierRun, /dddddddd .* cannot be read/],
-      ['passes over a run that has lost most data', emptiedDatabase, earlierRun, /rows has only 0B/],
+      [
+        'passes over a run with a damaged backup',
+        damaged,
+        earlierRun,
+        /dddddddd .* cannot be read/,
+      ],
+      [
+        'passes over a run that has lost most data',
+        emptiedDatabase,
+        earlierRun,
+        /rows has only 0B/,
+      ],
       ['takes a run whose smaller volume was emptied', emptiedSpool, newestRun, /d has only 0B/],
     ] as const) {
       test(what, async () => {

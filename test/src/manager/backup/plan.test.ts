@@ -459,7 +459,7 @@ describe('doctor', () => {
     assert.equal(cluster.report('data').Status, 'overdue')
     assert.deepEqual(findingsOf(cluster), [])
     // An alert that fired while the node was down is not resolved.
-    const [verdict] = backupConditions(cluster.report('data'))
+    const [verdict] = backupConditions([cluster.report('data')])
     assert.deepEqual([verdict?.kind, verdict?.what], ['backup-failed', undefined])
   })
 

@@ -1,12 +1,16 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
+import { backupReportsOf } from '#manager/backup/planning/status.ts'
+import { backupConditions, backupsCheck } from '#manager/health/backup-rules.ts'
+import { isCondition } from '#manager/health/condition.ts'
 import { completenessOn } from '#model/backup/complete-runs.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
+import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
 
 const minute = 60_000
 const inShop = { [namespaceLabel]: 'shop' }
@@ -154,6 +158,32 @@ describe("a stack's run", () => {
     }
   })
 })
+
+for (const [fate, lose] of Object.entries({
+  'was removed': (cluster: BackupCluster) => cluster.remove('node', cluster.node(2)),
+  'is down': (cluster: BackupCluster) => cluster.setNodeState(2, 'down'),
+})) {
+  test(`a target whose node ${fate} is one error and one alert, whatever the number of volumes`, () => {
+    const cluster = startShop()
+    runOnce(cluster)
+    for (const name of ['rows', 'files']) cluster.reportRun(name)
+    endOtherRuns(cluster)
+    const place = { Address: 'node:n3', StoreNode: cluster.node(2) }
+    cluster.addTarget('offsite', { ...place, Schedule: '*/5 * * * *' })
+    lose(cluster)
+    cluster.settle(60 * minute)
+
+    const examination = examinationOf({ view: cluster.mesh.view(), nowMs: cluster.nowMs })
+    const findings = backupsCheck.findings(examination, null as never)
+    const alerts = backupConditions(backupReportsOf(cluster.catalog, cluster.nowMs))
+    for (const found of [findings, alerts.filter(isCondition)]) {
+      assert.deepEqual(
+        found.map(({ what, why }) => [what, why?.includes(fate)]),
+        [['no backup reaches target offsite', true]],
+      )
+    }
+  })
+}
 
 describe('an unchanged volume', () => {
   test('has a backup in each run, whose snapshot stays, and only the first run of a day prunes', () => {
