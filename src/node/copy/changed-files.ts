@@ -156,8 +156,8 @@ export class TreeScan implements Tree {
   readonly root: string
   readonly excluded: TreeParts
   readonly directories: Set<string> = new Set()
-  /** The changed files that are large and dense. They are in no other list. */
-  readonly largeFiles: string[] = []
+  /** By their paths, the changed files that are large and dense. They are in no other list. */
+  readonly largeFiles: Map<string, Pick<TreeEntry, 'bytes' | 'ctimeMs'>> = new Map()
   entries = 0
   /** The space that the tree takes. */
   bytes = 0
@@ -203,8 +203,8 @@ export class TreeScan implements Tree {
     this.changedBytes += ownBytes
     const isLarge = bytes >= minLargeBytes && path.length <= maxLargePathLength
     if (allocatedBytes < bytes * maxSparseDensity) this.#sparse.add(path)
-    else if (!isLarge || this.largeFiles.length >= maxLargeFiles) this.#dense.add(path)
-    else this.largeFiles.push(structuredClone(path))
+    else if (!isLarge || this.largeFiles.size >= maxLargeFiles) this.#dense.add(path)
+    else this.largeFiles.set(structuredClone(path), { bytes, ctimeMs })
   }
 
   /**
@@ -212,7 +212,7 @@ export class TreeScan implements Tree {
    *
    * @param largeFiles - The large files that the pass `changed` gets too.
    */
-  listsOf(largeFiles: readonly string[] = this.largeFiles): [CopyPass, Buffer][] {
+  listsOf(largeFiles: Iterable<string> = this.largeFiles.keys()): [CopyPass, Buffer][] {
     if (this.#dense.isFull || this.#sparse.isFull) return [['changed-sparse', Buffer.from('.\0')]]
     const lists: [CopyPass, Buffer][] = [
       ['changed', Buffer.concat([this.#dense.bytes, new PathList(largeFiles).bytes])],
@@ -263,6 +263,6 @@ export async function planFinalCopy(
   for (const [pass, list] of scan.listsOf()) passes.set(pass, await folder.write(list))
   return Object.assign(scope.move(), {
     passes: passes.set('rest', ''),
-    largeFiles: scan.largeFiles,
+    largeFiles: [...scan.largeFiles.keys()],
   })
 }

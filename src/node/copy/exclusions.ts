@@ -15,9 +15,9 @@ export const excludingFilters = (parts: TreeParts): string[] =>
     .map(literalPattern)
     .flatMap((part) => [`--include=/${part}/`, `--exclude=/${part}`, `--exclude=/${part}/*`])
 
-/** rsync's filters for a destination in which the parts are neither changed nor deleted. */
+/** rsync's filters for a destination in which the parts are neither changed nor deleted, also with `--delete-excluded`. */
 export const sparingFilters = (parts: TreeParts): string[] =>
-  parts.map((part) => `--exclude=/${literalPattern(part)}`)
+  parts.map(literalPattern).flatMap((part) => [`--filter=P /${part}`, `--exclude=/${part}`])
 
 /** The start of an expression of find that does not enter the parts. */
 export const pruningTests = (root: string, parts: TreeParts): string[] =>

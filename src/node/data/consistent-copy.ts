@@ -248,7 +248,7 @@ async function runCopies(
   isLive: boolean,
 ): Promise<boolean> {
   await using lists = await createListFolder()
-  const commands = await pMap(stale, ({ copy, scan }) => copy.commandsFor(scan, lists, isLive))
+  const commands = await pMap(stale, (it) => it.copy.commandsFor(it, lists, isLive))
   return await runCommands(commands.flat(), { signal })
 }
 

@@ -25,6 +25,9 @@ export interface PlaceBaseline extends TreeBaseline {
 /** A path that reads the same as bytes and as text, and so can be an argument. */
 const asciiPath = /^[ -~]+$/
 
+/** dd's flags for a task's file, which may have become a link or a FIFO. */
+const readFlags = ['iflag=nofollow,nonblock', 'status=none']
+
 /** A copy that lasts as long as this object. `consistent-copy.ts` fills it. */
 export class FolderCopy {
   readonly place: Place
@@ -62,16 +65,26 @@ export class FolderCopy {
   /**
    * Returns the commands that copy what a scan has found.
    *
+   * @param found - The scan, and the `sinceMs` of the baseline that the copy gets.
    * @param isLive - Tasks still write, so a file may change or disappear.
    */
-  async commandsFor(scan: TreeScan, lists: ListFolder, isLive: boolean): Promise<CopyCommand[]> {
+  async commandsFor(
+    { scan, sinceMs }: { readonly scan: TreeScan; readonly sinceMs: number },
+    lists: ListFolder,
+    isLive: boolean,
+  ): Promise<CopyCommand[]> {
     const { kind, path, realPath, excluded } = this.place
     if (kind === 'file') return [keptFileCommand(realPath, fileInCopy(this.folder, path))]
 
+    // A later pass copies these whole in any case, because the new baseline counts them as changed.
+    const busy = [...scan.largeFiles].flatMap(([file, { ctimeMs }]) =>
+      isLive && ctimeMs >= sinceMs && asciiPath.test(file) ? file : [],
+    )
     const pass = (name: CopyPass, listPath = '', isInPlace = false): CopyCommand =>
       passCommand(name, { folder: realPath, listPath }, this.folder, {
         isLive,
         excluded,
+        spared: name === 'rest' ? busy : [],
         isInPlace,
       })
     if (this.baseline === null) return [...this.#seeding(), pass('rest')]
@@ -81,8 +94,9 @@ export class FolderCopy {
     const commands = []
     const own = []
     const others = []
-    for (const file of scan.largeFiles) {
+    for (const [file, { bytes }] of scan.largeFiles) {
       if (!(await this.#isOwnFile(file))) others.push(file)
+      else if (busy.includes(file)) commands.push(this.#prefetching(file, bytes))
       else if (isLive || !asciiPath.test(file)) own.push(file)
       else commands.push(...this.#overwriting(file))
     }
@@ -110,6 +124,14 @@ export class FolderCopy {
     return name.equals(await realpath(name, 'buffer'))
   }
 
+  /** Returns the command that reads a file into the page cache, so that a pause does not wait for the disk. */
+  #prefetching(file: string, bytes: number): CopyCommand {
+    const { realPath } = this.place
+    const size = ['bs=1M', `count=${Math.ceil(bytes / 2 ** 20)}`]
+    const args = [`if=${join(realPath, file)}`, 'of=/dev/null', ...size, ...readFlags]
+    return { program: 'dd', args, job: { access: 'list', read: [realPath] }, allowedCodes: [1] }
+  }
+
   /**
    * Returns the commands that overwrite a file while nothing writes to it, in a quarter of rsync's time. The last
    * pass adds the attributes, and copies the file again if it has shrunk.
@@ -118,7 +140,7 @@ export class FolderCopy {
     const from = join(this.place.realPath, file)
     const to = join(this.folder, file)
     const job = { access: 'copy', read: [this.place.realPath], write: [this.folder] } as const
-    const flags = ['bs=1M', 'conv=notrunc,nocreat', 'iflag=nofollow,nonblock', 'status=none']
+    const flags = ['bs=1M', 'conv=notrunc,nocreat', ...readFlags]
     return [
       { program: 'dd', args: [`if=${from}`, `of=${to}`, ...flags], job },
       { program: 'touch', args: ['--no-create', '-m', `--reference=${from}`, to], job },

@@ -1,6 +1,6 @@
 // The copies of restore points, with the node's runner and the real programs on real folders.
 import assert from 'node:assert/strict'
-import { existsSync, mkdirSync, readdirSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -109,6 +109,23 @@ test('later restore points share files, and neither they nor a task changes an e
   assert.deepEqual(contentOf(await findSourceCopy(engine, source)), first)
   await site.rollBack('unchanged')
   assert.deepEqual(contentOf(folder), first)
+})
+
+test('a large file that is being written is copied only in the pause', async () => {
+  await using point = await createSite('volume')
+  const { site, folder, dataOf } = point
+  shellIn(folder, 'yes | head -c 6M | tee table >gone')
+  await site.enter('first', 'copying')
+
+  // To this site, a ctime is recent for 0.1 s.
+  const writer = setInterval(() => writeFileSync(join(folder, 'table'), 'new', { flag: 'r+' }), 10)
+  await site.enter('first', 'copying').finally(() => clearInterval(writer))
+  const copy = join(site.paths().directory, 'restore-point/data')
+  assert.equal(shellIn(copy, 'head -c 3 table'), 'y\ny')
+
+  shellIn(folder, 'truncate -s 5M table; chmod 600 table; rm gone')
+  await site.enter('first', 'finishing')
+  assert.deepEqual(describeTree(await dataOf('first')), describeTree(folder))
 })
 
 test('a copy of 1.3 is the base of the next, outlasts it, and can be rolled back to', async () => {
