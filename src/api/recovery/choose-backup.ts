@@ -411,8 +411,9 @@ export async function chooseBackup(
   }
 
   const doubt = doubtAbout(backup, best)
-  if (!isById(query) && beside.length === 0)
+  if (!isById(query) && beside.length === 0) {
     warnings.push(...compareWithEarlierVolume(best, picks, query))
+  }
   warnings.push(...explainIncompleteRun(owner, backup, later))
   if (doubt !== undefined) warnings.push(doubt)
   warnings.push(...explainShrunken(backup, best, query), ...explainNewer(backup, listings, query))

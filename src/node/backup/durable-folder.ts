@@ -1,6 +1,6 @@
 // Puts a repository's files on the disk of a target. rclone flushes nothing and writes under the final
 // name, and restic flushes nothing over SFTP (test/findings/sftp-uploads-are-not-flushed.sh).
-import { constants, lstat, mkdir, open, rename, rm, stat } from 'node:fs/promises'
+import { constants, lstat, mkdir, open, opendir, rename, rm, stat, unlink } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Writable, type Readable } from 'node:stream'
@@ -17,12 +17,28 @@ export interface DurableFolder {
   /** Renames a file, and fails if `to` exists. */
   rename(from: string, to: string): Promise<void>
   remove(path: string): Promise<void>
-  /** Creates a file with its folders, and fails unless `body` has `bytes`. Only a local folder has this. */
-  readonly write?: (path: string, body: Readable, bytes: number) => Promise<void>
-  /** Opens a regular file of the folder's owner, and follows no link. Only a local folder has this. */
-  readonly open?: (path: string) => Promise<StoredFile>
+  /** Only a local folder has this. */
+  readonly local?: LocalFiles
   /** Gets the reason why a request has failed in this folder. */
   readonly onError?: (reason: string) => void
+}
+
+/** The files of a repository on this node's disk. No method follows a link, because rclone may have made it. */
+export interface LocalFiles {
+  /** Creates a file with its folders, and fails unless `body` has `bytes`. */
+  write(path: string, body: Readable, bytes: number): Promise<void>
+  /** Opens a regular file of the folder's owner. */
+  open(path: string): Promise<StoredFile>
+  /** Lists the files of a folder whose names are ids. It fails if there are very many, or subfolders. */
+  list(folder: string): Promise<ListedFile[]>
+  /** Deletes a file, and fails if that is missing. */
+  unlink(path: string): Promise<void>
+}
+
+/** An entry of a listing in version 2 of restic's REST protocol. */
+export interface ListedFile {
+  readonly name: string
+  readonly size: number
 }
 
 /** An open file of a repository. */
@@ -88,8 +104,15 @@ export function localFolder(root: string): DurableFolder {
       await rename(join(root, from), join(root, to))
     },
     remove: (path) => rm(join(root, path), { force: true }),
-    write: (...args) => writeAsOwner(root, ...args),
-    open: (path) => openAsOwner(root, path),
+    local: {
+      write: (...args) => writeAsOwner(root, ...args),
+      open: (path) => openAsOwner(root, path),
+      list: (folder) => listFiles(root, folder),
+      async unlink(path) {
+        await using scope = new AsyncDisposableStack()
+        await unlink(pathIn(await openFolder(root, dirname(path), scope), basename(path)))
+      },
+    },
   }
 }
 
@@ -98,14 +121,41 @@ const folderFlags = constants.O_DIRECTORY | constants.O_NOFOLLOW
 /** Returns the path of an entry of an open folder. No part of it can be swapped for a link. */
 const pathIn = ({ fd }: FileHandle, name: string): string => `/proc/self/fd/${fd}/${name}`
 
+/** Opens a folder below `root` for as long as `scope` lasts, and follows no link on the way. */
+async function openFolder(
+  root: string,
+  path: string,
+  scope: AsyncDisposableStack,
+): Promise<FileHandle> {
+  let folder = scope.use(await open(root, constants.O_DIRECTORY))
+  for (const name of path.split('/')) {
+    folder = scope.use(await open(pathIn(folder, name), folderFlags))
+  }
+  return folder
+}
+
+/** Most entries of a folder that the daemon lists itself. A day of frequent backups leaves a few hundred. */
+const maxListedEntries = 5000
+
+async function listFiles(root: string, path: string): Promise<ListedFile[]> {
+  await using scope = new AsyncDisposableStack()
+  const folder = await openFolder(root, path, scope)
+  const files: ListedFile[] = []
+  let count = 0
+  for await (const { name } of await opendir(pathIn(folder, '.'))) {
+    if (++count > maxListedEntries) throw new Error(`${path} has too many files`)
+    const found = await reads.run(() => lstat(pathIn(folder, name)))
+    if (!found.isFile()) throw new Error(`${path} has more than files`)
+    if (/^[\da-f]{64}$/.test(name)) files.push({ name, size: found.size })
+  }
+  return files
+}
+
 /** Opens a file that rclone could read itself, so that nothing which it has put there reveals another. */
 async function openAsOwner(root: string, path: string): Promise<StoredFile> {
   await using scope = new AsyncDisposableStack()
-  let parent = scope.use(await open(root, constants.O_DIRECTORY))
-  const owner = await parent.stat()
-  for (const name of dirname(path).split('/')) {
-    parent = scope.use(await open(pathIn(parent, name), folderFlags))
-  }
+  const owner = await stat(root)
+  const parent = await openFolder(root, dirname(path), scope)
 
   const flags = constants.O_NOFOLLOW | constants.O_NONBLOCK
   const file = scope.use(await open(pathIn(parent, basename(path)), flags))

@@ -4,16 +4,11 @@
 import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { duplexPair, PassThrough } from 'node:stream'
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
-import { relayRequest, respondEmpty, serveRequests } from './relay.ts'
+import type { ListedFile } from './durable-folder.ts'
+import { relayRequest, respondEmpty, respondListing, serveRequests } from './relay.ts'
 import type { Repository } from './repository.ts'
 import type { Restic } from './restic.ts'
-import { listingType, openTargetSession, type TargetSession } from './target-session.ts'
-
-/** An entry of a listing in version 2 of restic's REST protocol. */
-interface ListedFile {
-  readonly name: string
-  readonly size: number
-}
+import { openTargetSession, type TargetSession } from './target-session.ts'
 
 /**
  * Most memory for the view's index, and for the list of packs. It suffices for a repository of a
@@ -99,9 +94,4 @@ async function serveFromMemory(
   if (body === undefined) return respondEmpty(request, 404)
   request.respond({ ':status': 200, 'content-length': body.length })
   if (method === 'GET') request.end(body)
-}
-
-function respondListing(request: ServerHttp2Stream, files: readonly ListedFile[]): void {
-  request.respond({ ':status': 200, 'content-type': listingType })
-  request.end(JSON.stringify(files))
 }

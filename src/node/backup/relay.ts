@@ -11,12 +11,23 @@ import {
   commitRemoval,
   uploadSuffix,
   type DurableFolder,
+  type ListedFile,
   type StoredFile,
 } from './durable-folder.ts'
-import { responseOf, sessionOptions, widenWindow, type TargetSession } from './target-session.ts'
+import {
+  listingType,
+  responseOf,
+  sessionOptions,
+  widenWindow,
+  type TargetSession,
+} from './target-session.ts'
 
 const batchBytes = 512 * 1024
 const filePattern = /^\/(?:config|(?:data|index|snapshots|locks|keys)\/[\da-f]{64})$/
+const addedPattern = /^\/(?:data|index|snapshots|locks)\//
+const listingPattern = /^\/(?:data|index|snapshots|locks|keys)\/$/
+/** Matches the missing file for which restic asks first, to see whether its rclone has started. */
+const probePattern = /^\/file-\d+$/
 
 /**
  * Serves HTTP/2 on a stream between nodes, and destroys the stream when the session ends.
@@ -50,7 +61,7 @@ export function serveRequests(
 /**
  * Passes one request on, and starts to pass its response back.
  *
- * @returns The status of rclone, or 0 if it gave none.
+ * @returns The status of the response, or 0 if rclone gave none.
  * @throws If a file cannot be flushed.
  */
 export async function relayRequest(
@@ -72,18 +83,16 @@ export async function relayRequest(
     throw error
   }
 
-  // Packs are nearly all of the data. A second HTTP/2 hop to rclone would double a store's CPU time.
-  const isPackUpload = isUpload && file.startsWith('data/')
-  if (isPackUpload && folder?.write && head['content-length']) {
-    await folder.write(file + suffix, request, Number(head['content-length'])).catch(fail)
+  // A store serves what a backup or a restore needs. To start rclone costs more than a small backup, and a
+  // second HTTP/2 hop to it would double the CPU time of a large one.
+  if (isUpload && addedPattern.test(path) && folder?.local && head['content-length']) {
+    await folder.local.write(file + suffix, request, Number(head['content-length'])).catch(fail)
     await commitFile(folder, file + suffix, file).catch(fail)
     respondEmpty(request, 200)
     return 200
   }
-
-  const isPackRead = method === 'GET' && file.startsWith('data/')
-  const sent = isPackRead ? await sendPack(request, head.range, folder, file).catch(fail) : null
-  if (sent !== null) return sent
+  const served = await serveLocally(request, head, session.folder, file).catch(fail)
+  if (served !== null) return served
 
   const fields = pick(head, isUpload ? ['content-length'] : ['range'])
   const upstream = session.request(method, path + suffix, fields)
@@ -124,18 +133,42 @@ function rangeOf(field: string | undefined, bytes: number): ByteRange | null {
 }
 
 /**
- * Responds with a pack of a local folder, and returns the status. Null if rclone has to answer, as for a
- * pack that cannot be opened or lacks the range.
+ * Answers a read or the removal of a lock from a local folder, and returns the status. Null if rclone has to
+ * answer, as for any other request, and for a file that cannot be opened or lacks the range.
+ *
+ * @throws If a file cannot be read to its end, or a removal cannot be flushed.
  */
-async function sendPack(
+async function serveLocally(
   request: ServerHttp2Stream,
-  rangeField: string | undefined,
+  { ':method': method, ':path': path = '', range: rangeField }: IncomingHttpHeaders,
   folder: DurableFolder | undefined,
-  path: string,
+  file: string,
 ): Promise<number | null> {
-  await using pack = await folder?.open?.(path).catch(() => null)
-  const range = pack && rangeOf(rangeField, pack.bytes)
-  return pack && range ? await sendFile(request, pack, range) : null
+  if (folder?.local === undefined) return null
+  const { local } = folder
+
+  if (method === 'GET' && probePattern.test(path)) {
+    respondEmpty(request, 404)
+    return 404
+  }
+  if (method === 'GET' && listingPattern.test(path)) {
+    const files = await local.list(file.slice(0, -1)).catch(() => null)
+    if (files !== null) respondListing(request, files)
+    return files && 200
+  }
+  if (!filePattern.test(path)) return null
+
+  if (method === 'DELETE' && file.startsWith('locks/')) {
+    if ((await local.unlink(file).catch(() => null)) === null) return null
+    await commitRemoval(folder, file)
+    respondEmpty(request, 200)
+    return 200
+  }
+  if (method !== 'GET' && method !== 'HEAD') return null
+
+  await using stored = await local.open(file).catch(() => null)
+  const range = stored && rangeOf(rangeField, stored.bytes)
+  return stored && range ? await sendFile(request, stored, range) : null
 }
 
 /**
@@ -152,6 +185,8 @@ async function sendFile(
   if (request.destroyed || request.closed) return 0
   const range = isRequested && { 'content-range': `bytes ${start}-${end - 1}/${file.bytes}` }
   request.resume().respond({ ':status': status, 'content-length': end - start, ...range })
+  // The response to HEAD has ended with its head.
+  if (request.writableEnded) return status
 
   // A write may never call back after its stream has closed.
   let written = Promise.withResolvers<unknown>()
@@ -159,7 +194,7 @@ async function sendFile(
   const buffer = Buffer.allocUnsafeSlow(Math.min(batchBytes, end - start))
   for (let at = start; at < end;) {
     const data = await file.read(buffer.subarray(0, end - at), at)
-    if (data.length === 0) throw new Error('a pack has become shorter')
+    if (data.length === 0) throw new Error('a file has become shorter')
     if (request.destroyed || request.closed) return 0
     written = Promise.withResolvers()
     request.write(data, written.resolve)
@@ -212,6 +247,13 @@ function upload(request: ServerHttp2Stream, upstream: ClientHttp2Stream): void {
 
 const pick = (head: IncomingHttpHeaders, names: readonly string[]): IncomingHttpHeaders =>
   Object.fromEntries(Object.entries(head).filter(([name]) => names.includes(name)))
+
+/** Responds with a listing of files. */
+export function respondListing(request: ServerHttp2Stream, files: readonly ListedFile[]): void {
+  if (request.destroyed || request.closed) return
+  request.resume().respond({ ':status': 200, 'content-type': listingType })
+  request.end(JSON.stringify(files))
+}
 
 /** Responds with `status`, or resets the stream if its response has begun. */
 export function respondEmpty(request: ServerHttp2Stream, status: number): void {

@@ -68,7 +68,7 @@ export class BackupStore implements Disposable {
   }
 
   /**
-   * Opens a session with a repository, which is an rclone that serves its folder.
+   * Opens a session with a repository. An rclone starts for the first request that `relay.ts` cannot answer.
    *
    * @param isAdding - The session is for a backup. It can delete nothing but locks, and ends when the disk is full.
    * @param signal - Ends only the attempt.
@@ -111,18 +111,20 @@ export class BackupStore implements Disposable {
     const scope = new AsyncDisposableStack()
     scope.defer(clock.every(spaceCheckIntervalMs, () => void stopIfFull()))
     scope.defer(() => void theirs.destroy())
+    const startRclone = (): Duplex => {
+      const args = serveArguments(folder, isAdding)
+      const job = { access: 'owner', write: [folder] } as const
+      void serveProgram(theirs, rclone, args, { env: { HOME: root }, job, onErrors }).then(
+        (reason) => {
+          theirs.destroy()
+          if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
+        },
+      )
+      return ours
+    }
     const files = { ...localFolder(folder), onError }
-    const session = new TargetSession(ours, scope, async () => '', files)
+    const session = new TargetSession(startRclone, scope, async () => '', files)
     theirs.once('close', () => void session[Symbol.asyncDispose]())
-
-    const args = serveArguments(folder, isAdding)
-    const job = { access: 'owner', write: [folder] } as const
-    void serveProgram(theirs, rclone, args, { env: { HOME: root }, job, onErrors }).then(
-      (reason) => {
-        theirs.destroy()
-        if (reason !== null) log.debug({ repository, reason }, 'rclone has ended')
-      },
-    )
     return session
   }
 

@@ -13,7 +13,7 @@ import { deadline, untilAborted, withDeadline } from '#platform/runtime/deadline
 import { readAtMost } from '#platform/runtime/read-at-most.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { commitFile, uploadSuffix, type DurableFolder } from './durable-folder.ts'
+import { commitFile, uploadSuffix, type DurableFolder, type ListedFile } from './durable-folder.ts'
 import { findFullError } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { connectTo, directAddressOf, inheritedVariables, s3VariablesOf } from './repository.ts'
@@ -67,6 +67,10 @@ const maxErrorLength = 300
 export class FileNames {
   readonly #prefixes = new Set<number>()
 
+  constructor(files: readonly ListedFile[] = []) {
+    for (const { name } of files) this.add(name)
+  }
+
   get size(): number {
     return this.#prefixes.size
   }
@@ -92,17 +96,18 @@ export class FileNames {
 export class TargetSession implements AsyncDisposable {
   /** Where uploads are flushed. Absent for S3, which does that itself, and for a stream to a store. */
   readonly folder: DurableFolder | undefined
-  readonly #session: ClientHttp2Session
+  readonly #startServer: () => Duplex
   readonly #scope: AsyncDisposableStack
   readonly #endServer: () => Promise<string>
+  readonly #closed = new AbortController()
+  #session: ClientHttp2Session | undefined
 
   /**
-   * Starts the session on `stream`.
-   *
+   * @param server - The stream to the server, or a function that starts the server for the first request.
    * @param endServer - Ends the server, and resolves with its last error, if that is known.
    */
   constructor(
-    stream: Duplex,
+    server: Duplex | (() => Duplex),
     scope: AsyncDisposableStack,
     endServer: () => Promise<string>,
     folder?: DurableFolder,
@@ -110,31 +115,47 @@ export class TargetSession implements AsyncDisposable {
     this.folder = folder
     this.#scope = scope
     this.#endServer = endServer
-    this.#session = connect('http://target', { ...sessionOptions, createConnection: () => stream })
-    this.#session.on('error', () => {})
+    this.#startServer = typeof server === 'function' ? server : () => server
+    if (typeof server !== 'function') this.#connect()
+  }
+
+  get #hasEnded(): boolean {
+    return this.#session?.destroyed ?? this.#closed.signal.aborted
+  }
+
+  #connect(): ClientHttp2Session {
+    if (this.#session !== undefined) return this.#session
+    if (this.#hasEnded) throw interruption('the connection ended')
+
+    const stream = this.#startServer()
+    const session = connect('http://target', { ...sessionOptions, createConnection: () => stream })
+    session.on('error', () => {}).once('close', () => this.#closed.abort())
     // After a reset during a write, the session waits for ever for its socket to finish, and never closes.
     stream.once('end', () => {
-      this.#session.destroy()
+      session.destroy()
       stream.destroy()
     })
-    widenWindow(this.#session)
+    widenWindow(session)
+    return (this.#session = session)
   }
 
   /** Calls `listener` when the session has ended for any reason. */
   onClose(listener: () => void): void {
-    if (this.#session.destroyed) listener()
-    else this.#session.once('close', listener)
+    if (this.#hasEnded) listener()
+    else this.#closed.signal.addEventListener('abort', listener)
   }
 
   /** Starts a request. It emits `close` without `response` if it fails, or if the session has ended. */
   request(method: string, path: string, fields: OutgoingHttpHeaders = {}): ClientHttp2Stream {
     const head = { ...fields, ':method': method, ':path': path, accept: listingType }
-    return this.#session.request(head, { endStream: method !== 'POST' }).on('error', () => {})
+    return this.#connect()
+      .request(head, { endStream: method !== 'POST' })
+      .on('error', () => {})
   }
 
   /** Sends a request without a body, and resolves with its status. That is 0 if there is no response. */
   async statusOf(method: 'HEAD' | 'GET' | 'DELETE', path: string): Promise<number> {
-    return this.#session.destroyed ? 0 : responseStatus(this.request(method, path).resume())
+    return this.#hasEnded ? 0 : responseStatus(this.request(method, path).resume())
   }
 
   /**
@@ -144,7 +165,10 @@ export class TargetSession implements AsyncDisposable {
    *   The session is then unusable.
    */
   async list(type: string, signal: AbortSignal): Promise<FileNames> {
-    return this.#explained(signal, () => readNames(this.request('GET', `/${type}/`)))
+    return this.#explained(signal, async () => {
+      const files = await this.folder?.local?.list(type).catch(() => null)
+      return files ? new FileNames(files) : readNames(this.request('GET', `/${type}/`))
+    })
   }
 
   /**
@@ -202,7 +226,8 @@ export class TargetSession implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#session.destroy()
+    if (this.#session === undefined) this.#closed.abort()
+    else this.#session.destroy()
     await this.#endServer()
     await this.#scope.disposeAsync()
   }

@@ -10,7 +10,7 @@ import { describeFault } from '#mesh/base/mesh-error.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { storeService } from '#node/backup/repository.ts'
 import { BackupStore } from '#node/backup/store.ts'
-import { openTargetSession } from '#node/backup/target-session.ts'
+import { openTargetSession, TargetSession } from '#node/backup/target-session.ts'
 import { takeBaseline } from '#node/copy/changed-files.ts'
 import { diskUsage, removeTree } from '#node/copy/programs.ts'
 import { runPass } from '#node/copy/rsync.ts'
@@ -113,7 +113,9 @@ test(
       log: { ...silentLog, debug },
     })
     const stream = await streams.open(mesh.self, storeService, { repository: 'r' }, signal)
-    t.after(() => stream.destroy())
+    await using session = new TargetSession(stream, new AsyncDisposableStack(), async () => '')
+    // Only rclone creates a repository.
+    session.request('POST', '/?create=true').end()
     assert.equal(await reportOf(ended.promise), 'own 61100 0 1 2')
   },
 )

@@ -137,8 +137,9 @@ function statusOf(
 
   if (!subject.isCovered) return { Status: 'off' }
   const noStore = explainRemovedStore(catalog, subject.target)
-  if (noStore !== null)
+  if (noStore !== null) {
     return { Status: 'failed', ...problemFields(noStore), IsTargetProblem: true }
+  }
 
   const { Outcomes, Backups } = subject.body
   const { backup, verify } = Outcomes

@@ -10,7 +10,7 @@ import { repositoriesOf } from '#model/backup/repository.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { namespaceLabel } from '#model/service.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
-import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
+import { examinationOf } from '#test/support/fakes/examination.ts'
 
 const minute = 60_000
 const inShop = { [namespaceLabel]: 'shop' }

@@ -1,15 +1,17 @@
 import assert from 'node:assert/strict'
-import { chown, mkdir, mkdtempDisposable, readdir, readFile, stat, symlink } from 'node:fs/promises'
+import { chown, mkdir, mkdtempDisposable, readdir, readFile } from 'node:fs/promises'
+import { rmdir, stat, symlink } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { duplexPair, Readable } from 'node:stream'
+import { duplexPair, Readable, type Duplex } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { localFolder } from '#node/backup/durable-folder.ts'
-import { serveRequests } from '#node/backup/relay.ts'
-import { TargetSession } from '#node/backup/target-session.ts'
+import { localFolder, type DurableFolder } from '#node/backup/durable-folder.ts'
+import { relayRequest, respondEmpty, serveRequests } from '#node/backup/relay.ts'
+import { responseOf, TargetSession } from '#node/backup/target-session.ts'
 
 const write = async (root: string, path: string, bytes = 4): Promise<void> =>
-  localFolder(root).write?.(path, Readable.from([Buffer.from('pa'), Buffer.from('ck')]), bytes)
+  localFolder(root).local?.write(path, Readable.from([Buffer.from('pa'), Buffer.from('ck')]), bytes)
 
 test("a pack and its new folders belong to the repository's owner", async () => {
   await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
@@ -36,7 +38,7 @@ test("a pack is read only if it is a regular file of the repository's owner, beh
   await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
   await write(root.path, 'data/ab/abc')
   const read = async (path: string): Promise<string> => {
-    await using file = await localFolder(root.path).open?.(path)
+    await using file = await localFolder(root.path).local?.open(path)
     return String(await file?.read(Buffer.alloc(8), 1))
   }
   assert.equal(await read('data/ab/abc'), 'ack')
@@ -51,6 +53,59 @@ test("a pack is read only if it is a regular file of the repository's owner, beh
   await assert.rejects(read('data/ab/abc'), /no file of the store/)
 })
 
+const open = (server: Duplex | (() => Duplex), folder?: DurableFolder) =>
+  new TargetSession(server, new AsyncDisposableStack(), async () => '', folder)
+
+test('a store serves a backup without rclone, and leaves it the other requests and what lies behind a link', async () => {
+  await using root = await mkdtempDisposable(join(tmpdir(), 'meshd-folder-'))
+  const passedOn: string[] = []
+  const refuse: Parameters<typeof serveRequests>[1] = async (request, head) => {
+    passedOn.push(`${head[':method']} ${head[':path']}`)
+    respondEmpty(request, 403)
+  }
+  const startRclone = (): Duplex => {
+    const [ours, theirs] = duplexPair()
+    serveRequests(theirs, refuse, assert.fail)
+    return ours
+  }
+  await using store = open(startRclone, localFolder(root.path))
+  const [client, server] = duplexPair()
+  serveRequests(
+    server,
+    (request, head) => relayRequest(request, head, store),
+    () => {},
+  )
+  await using restic = open(client)
+
+  const id = 'a'.repeat(64)
+  const post = async (path: string, body: string) => {
+    const request = restic.request('POST', path, { 'content-length': body.length }).end(body)
+    return (await responseOf(request.resume()))[':status']
+  }
+  const read = (path: string) => text(restic.request('GET', path))
+  assert.equal(await restic.statusOf('GET', '/file-123'), 404)
+  for (const type of ['locks', 'snapshots']) assert.equal(await post(`/${type}/${id}`, 'one'), 200)
+  assert.equal(await post(`/snapshots/${id}`, 'other'), 502)
+  assert.equal(await read(`/snapshots/${id}`), 'one')
+  assert.deepEqual(JSON.parse(await read('/snapshots/')), [{ name: id, size: 3 }])
+  const head = await responseOf(restic.request('HEAD', `/locks/${id}`).resume())
+  assert.equal(head['content-length'], '3')
+  assert.equal(await restic.statusOf('DELETE', `/locks/${id}`), 200)
+  assert.deepEqual([await read('/locks/'), passedOn], ['[]', []])
+
+  await rmdir(join(root.path, 'locks'))
+  await symlink('snapshots', join(root.path, 'locks'))
+  const others = [
+    `DELETE /snapshots/${id}`,
+    `DELETE /locks/${id}`,
+    `GET /locks/${id}`,
+    'GET /locks/',
+  ]
+  for (const line of others) await restic.statusOf(...(line.split(' ') as ['GET', string]))
+  assert.deepEqual(passedOn, others)
+  assert.deepEqual(await readdir(join(root.path, 'snapshots')), [id])
+})
+
 // A write that never ends keeps its files open, and their garbage collection ends the daemon.
 for (const turns of [0, 1, 3, 10, 100]) {
   test(
@@ -61,7 +116,7 @@ for (const turns of [0, 1, 3, 10, 100]) {
       const [client, server] = duplexPair()
       const { promise: written, resolve } = Promise.withResolvers<void>()
       const handle = async (request: Readable): Promise<void> => {
-        resolve(localFolder(root.path).write?.('data/ab/abc', request, 2 ** 20))
+        resolve(localFolder(root.path).local?.write('data/ab/abc', request, 2 ** 20))
         for (let turn = 0; turn < turns; turn++) await new Promise((next) => setImmediate(next))
         server.destroy()
       }
