@@ -9,7 +9,12 @@ import {
   unrestorableOf,
 } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
-import { snapshotOf, unlistedBackups, type TargetSnapshot } from '#model/backup/retention.ts'
+import {
+  runOfSnapshot,
+  snapshotOf,
+  unlistedBackups,
+  type TargetSnapshot,
+} from '#model/backup/retention.ts'
 import { withSizeCheck } from '#model/backup/size-check.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
@@ -81,7 +86,9 @@ export async function listOnTarget(
     (it) => errors.has(folderOf(repository, it)) || snapshotOf(repository, it, snapshots),
   )
   // The lost cluster's verdict on the size of its last backups is lost with it.
-  const unlisted = unlistedBackups(repository, snapshots).map((it) => {
+  const unlisted = unlistedBackups(repository, snapshots).map((found) => {
+    const ID = runOfSnapshot(snapshotOf(repository, found, snapshots))
+    const it = ID === undefined ? found : { ...found, Run: { ID } }
     const Bytes = sizes.get(it.ID)
     const earlier = repository.Backups.filter(({ AtMs }) => AtMs < it.AtMs)
     return Bytes === undefined ? it : withSizeCheck({ ...it, Bytes }, earlier, repository.Labels)

@@ -78,8 +78,9 @@ function isNamedBy(backup: Backup, at: string | undefined): boolean {
 /** Whether a backup stands alone, or belongs to a run that its target has in full. */
 function isComplete({ repository, runs, unlisted }: Listing, backup: Backup): boolean {
   // A volume that had runs of its own may have a newer backup than the state of a lost cluster knows.
-  if (unlisted.includes(backup)) return repository.Backups[0]?.Run === undefined
-  return runs.get(backup)?.isComplete ?? true
+  const isUnlisted = unlisted.includes(backup)
+  if (isUnlisted && repository.Backups[0]?.Run === undefined) return true
+  return runs.get(backup)?.isComplete ?? !isUnlisted
 }
 
 /** Lists the backups by which one is judged: those of its run if they are restored together, or else itself. */

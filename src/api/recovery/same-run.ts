@@ -13,7 +13,7 @@ import {
 import type { ClusterView } from '#model/observed.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { listOnTarget, type BackupListing } from './backup-listing.ts'
+import { isRecovered, listOnTarget, type BackupListing } from './backup-listing.ts'
 
 /** What the targets have shown to one command, by the id of each repository. */
 export type CommandListings = Map<string, BackupListing>
@@ -92,9 +92,28 @@ export async function listRuns(
     listing.backups.map((backup): RunMember => ({ backup, listing })),
   )
   const byRun = Map.groupBy(members, ({ backup }) => backup.Run?.ID)
-  return new Map(
-    own.backups
-      .filter(({ Run }) => Run !== undefined)
-      .map((it) => [it, { members: byRun.get(it.Run?.ID) ?? [], isComplete: complete.has(it) }]),
-  )
+  const listed = own.backups
+    .filter(({ Run }) => Run !== undefined)
+    .map(
+      (it) => [it, { members: byRun.get(it.Run?.ID) ?? [], isComplete: complete.has(it) }] as const,
+    )
+
+  const [, last] = listed.find(([, run]) => run.isComplete) ?? []
+  const hasSharedRuns = last !== undefined && Backups[0]?.Run !== undefined
+  const unsaved = hasSharedRuns
+    ? own.unlisted.map((it) => [it, unsavedRunOf(it, last)] as const)
+    : []
+  return new Map<Backup, ListedRun>([...listed, ...unsaved])
+}
+
+/**
+ * Returns the run of a snapshot that the state of a lost cluster does not name. It is complete if each volume of
+ * the last complete run has a snapshot of it. Only the state could tell that a volume without one was unchanged.
+ */
+function unsavedRunOf({ Run }: Backup, last: ListedRun): ListedRun {
+  const members = last.members.flatMap(({ listing }) => {
+    const backup = Run && listing.unlisted.find((it) => it.Run?.ID === Run.ID)
+    return backup && isRecovered(listing.repository, backup) ? { backup, listing } : []
+  })
+  return { members, isComplete: members.length === last.members.length }
 }

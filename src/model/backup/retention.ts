@@ -19,6 +19,9 @@ export interface TargetSnapshot {
 export const dumpTag = 'dump'
 /** The tag of the snapshots that a run has stored. */
 export const runTag = (run: string): string => `run=${run}`
+/** Returns the id of the run that has stored a snapshot. It reverses `runTag`. */
+export const runOfSnapshot = (snapshot: TargetSnapshot | undefined): string | undefined =>
+  snapshot?.tags.find((it) => it.startsWith(runTag('')))?.slice(runTag('').length)
 /** The tag of the snapshots that a cluster has stored. */
 export const clusterTag = (cluster: string): string => `cluster=${cluster}`
 

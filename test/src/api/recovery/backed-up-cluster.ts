@@ -15,7 +15,11 @@ import { meshctl } from '#test/support/fakes/fake-io.ts'
 /** The snapshots of each `ADDRESS/REPOSITORY`, oldest first. A repository that is absent cannot be read. */
 export type FakeTargets = Map<
   string,
-  (ResticSnapshot & { readonly content?: Buffer; readonly isDamaged?: true })[]
+  (ResticSnapshot & {
+    readonly content?: Buffer
+    readonly isDamaged?: true
+    readonly bytes?: number
+  })[]
 >
 
 /** The password of every target. */
@@ -45,7 +49,8 @@ function fakeRestic(
     }
     return all.filter(({ isDamaged }) => !isDamaged)
   }
-  return { snapshots, sizeOf: async () => 0, readFile, copyFile } as unknown as Restic
+  const sizeOf = async (id: string) => (await list()).find((it) => it.id.startsWith(id))?.bytes ?? 0
+  return { snapshots, sizeOf, readFile, copyFile } as unknown as Restic
 }
 
 /** A snapshot of `hours` ago, whose id repeats `digit`. */

@@ -138,6 +138,18 @@ test('the time that a warning about a shrunken backup offers selects the other r
   }
 })
 
+test('a recovery takes a run that is newer than the state, if each volume has a snapshot of it', async () => {
+  for (const [volumes, expected] of [
+    [['files-files000'], newestRun],
+    [['files-files000', 'rows-rows0000'], 'files e, rows e'],
+  ] as const) {
+    await using cluster = await startStack({})
+    const late = { ...snapshotOf('e', 2, 'run=late'), bytes: 10e6 }
+    for (const name of volumes) cluster.targets.get(`s3:host/offsite/volume-${name}`)?.push(late)
+    assert.equal((await recover(cluster, '--yes')).restored, expected)
+  }
+})
+
 test('a volume that is restored by its name gets its own last good backup', async () => {
   await using cluster = await startStack(emptiedSpool)
   assert.equal((await run(cluster, 'volume', 'restore', 'rows', '--yes')).restored, 'rows c')
