@@ -47,6 +47,9 @@ const maxRounds = 4
 /** The size up to which a place is copied faster than a launcher starts. */
 const small = { bytes: 8 * 1024 ** 2, entries: 500 }
 
+/** The size of changes from which their copy takes much longer than the start of a launcher. */
+const minOwnLauncherBytes = 128 * 1024 ** 2
+
 /** Whether a place is clearly as it was when its copy equalled it. */
 export const isUnchanged = (scan: TreeScan, baseline: PlaceBaseline | null): boolean =>
   baseline?.digest === scan.digest && scan.newestMs < baseline.sinceMs
@@ -123,8 +126,14 @@ export async function catchUp(found: readonly StaleCopy[], context: CopyContext)
     if (roundMs < shortRoundMs || roundMs > earlierMs / 2 || round === maxRounds) return
 
     earlierMs = roundMs
-    stale = await findStaleCopies(copiesOf(stale), context)
+    stale = (await findStaleCopies(copiesOf(stale), context)).filter(isWorthRound)
   }
+}
+
+/** Whether a further round would take much out of the pause. It cannot take a large file that is being written. */
+function isWorthRound({ scan, sinceMs }: StaleCopy): boolean {
+  const busy = [...scan.largeFiles.values()].filter(({ ctimeMs }) => ctimeMs >= sinceMs)
+  return scan.changedBytes - busy.reduce((sum, { bytes }) => sum + bytes, 0) > small.bytes
 }
 
 const copiesOf = (stale: readonly StaleCopy[]): FolderCopy[] => stale.map(({ copy }) => copy)
@@ -204,7 +213,9 @@ export async function finishCopies(
         const stale = await findStaleCopies(some, { ...context, signal: limit }, { isLive: false })
         await beginChanges(copiesOf(stale), limit)
         for (const it of stale) changed.set(it.copy, narrowBaseline(it, context))
-        await runCopies(stale, limit, false)
+        // A copy with much to do gets a launcher of its own, so that it runs beside the others.
+        const groups = Map.groupBy(stale, (it) => it.scan.changedBytes > minOwnLauncherBytes && it)
+        await forAll([...groups.values()], (group) => runCopies(group, limit, false))
         await forAll(copiesOf(stale), (copy) => copy.addJournals())
       },
     )
