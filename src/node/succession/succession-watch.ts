@@ -31,8 +31,9 @@ export interface SuccessionDeps extends DriverDeps {
 
 /** What the watch needs of a running node. */
 export interface SuccessionWatchDeps extends SuccessionDeps {
-  readonly node: Pick<MeshNode, 'self' | 'role' | 'identity' | 'members' | 'watchMembers'>
+  readonly node: Pick<MeshNode, 'self' | 'role' | 'identity' | 'members'>
   readonly view: () => ClusterView
+  readonly watchView: (listener: () => void) => () => void
 }
 
 const periodMs = 2000
@@ -111,7 +112,7 @@ export class SuccessionWatch implements Disposable {
     this.#overruled = overruled
     const poller = new Poller(deps.clock, { periodMs, check: () => this.#askAbsent() })
     this.#scope.defer(() => poller.stop())
-    this.#scope.defer(deps.node.watchMembers(() => poller.wake()))
+    this.#scope.defer(deps.watchView(() => poller.wake()))
   }
 
   static async start(deps: SuccessionWatchDeps): Promise<SuccessionWatch> {
@@ -166,7 +167,11 @@ export class SuccessionWatch implements Disposable {
   #askAbsent(): boolean {
     const { members, self, role } = this.#deps.node
     if (role === 'worker' && this.#seesOtherManager()) return false
-    const absent = peersOf(members, self).filter((it) => !this.#isPresent(it))
+    // After a suspension, SWIM's timeouts are longer, so the data path shows an absence much sooner.
+    const { dataPath } = this.#deps.view().observed
+    const absent = peersOf(members, self).filter(
+      (it) => !this.#isPresent(it) || dataPath.get(it.node) === false,
+    )
 
     const first = this.#turn < absent.length ? this.#turn : 0
     this.#turn = first + maxAskedInRound

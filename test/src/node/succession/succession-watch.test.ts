@@ -31,12 +31,14 @@ function formerNode(role: string, peerRole = 'worker') {
   }
   const members = [{ node: 'n2', role: peerRole, controlAddress: 'n2:2377' }]
   const peer = { reply: null as object | null, asked: 0, state: 'dead' }
+  const dataPath = new Map<string, boolean>()
   const deps = {
     clock,
     log: silentLog,
     disk: new MemoryDisk(),
-    node: { self: 'n1', role, identity, members, watchMembers: () => () => {} },
-    view: () => ({ ...mesh.view(), observed: { members: new Map([['n2', peer]]) } }),
+    node: { self: 'n1', role, identity, members },
+    watchView: () => () => {},
+    view: () => ({ ...mesh.view(), observed: { members: new Map([['n2', peer]]), dataPath } }),
     ask: async () => {
       peer.asked++
       return peer.reply
@@ -48,6 +50,7 @@ function formerNode(role: string, peerRole = 'worker') {
     deps,
     mesh,
     peer,
+    dataPath,
     start: (isForced = false) => findSuccessor(state, isForced, deps),
     /** Lets the node run for ten seconds, and returns the statement that has stopped it. */
     run: async () => {
@@ -89,6 +92,14 @@ test('a manager that has reached its successor stays stopped, until an operator 
 
   peer.reply = foreign(statement)
   assert.deepEqual([await start(true), await run(), await start()], [null, null, null])
+})
+
+test('a manager asks a member that still counts as alive, once it has no tunnel to that', async () => {
+  const { peer, dataPath, run } = formerNode('manager')
+  Object.assign(peer, { reply: foreign(statement), state: 'alive' })
+  assert.deepEqual([await run(), peer.asked], [null, 0])
+  dataPath.set('n2', false)
+  assert.deepEqual(await run(), statement)
 })
 
 test('a worker asks only while it has no manager, and cannot overrule the statement', async () => {
