@@ -2,12 +2,21 @@
 // legacy iptables show of that.
 import assert from 'node:assert/strict'
 import { execSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { legacyFilterChecksum } from '#platform/kernel/legacy-iptables.ts'
 import { hostEvents } from '#platform/runtime/host-watch.ts'
 import { waitFor } from '#test/support/eventually.ts'
 
 const sh = (script: string, input = ''): void => void execSync(`set -e; ${script}`, { input })
 
+/** Whether the netlink sockets of this namespace have no unread event. The fifth column is `Rmem`. */
+function areEventsRead(): boolean {
+  const [, ...sockets] = readFileSync('/proc/net/netlink', 'utf8').trim().split('\n')
+  return sockets.every((line) => line.split(/\s+/)[4] === '0')
+}
+
+// The kernel would announce `::1` at some later time. It queues every other event before its command ends.
+sh('cd /proc/sys/net; [ ! -d ipv6 ] || echo 1 >ipv6/conf/lo/disable_ipv6')
 sh('ip link set lo up; nft add table ip t; nft "add set ip t s { type ipv4_addr; }"')
 let events: boolean[] = []
 let isLost = false
@@ -33,7 +42,8 @@ for (const [script, isChange] of [
 ] as const) {
   events = []
   sh(script)
-  await waitFor(`an event follows ${script}`, () => events.length > 0)
+  await waitFor(`the events of ${script} are read`, areEventsRead)
+  assert.ok(events.length > 0, script)
   assert.equal(events.includes(true), isChange, script)
 }
 
