@@ -52,12 +52,6 @@ async function deploy(cluster: MeasuredCluster, dir: string, stack: object): Pro
   await cluster.run(`$client stack deploy -q --resolve-image never -c ${dir}/compose.yaml shop`)
 }
 
-const waitUntilCalm = (cluster: MeasuredCluster): Promise<string> =>
-  eventually(
-    () => cluster.run(`[[ ! $($client backup ls --format '{{.Next}}') =~ running|verifying|due ]]`),
-    300_000,
-  )
-
 /** Adds a target on the manager. The first backups and their trial restores are not measured. */
 async function addTarget(cluster: MeasuredCluster, schedule: string): Promise<void> {
   printProgress('taking the first backups')
@@ -99,7 +93,7 @@ export async function* measureBackupCost({ rounds }: { rounds: number }): AsyncI
     const peer: number[] = []
     for (let round = 1; round <= rounds; round++) {
       printRound(round, rounds)
-      await waitUntilCalm(cluster)
+      await cluster.waitForBackups()
       await cluster.run(`${change}; sleep ${settleSeconds}`)
       ours.push(await secondsOf(cluster, '$client backup run shop'))
       peer.push(await secondsOf(cluster, peerLine))
@@ -174,7 +168,7 @@ export async function* measureStandby(options: StandbyOptions): AsyncIterable<Re
     await sleep(seconds * 1000)
     // PostgreSQL writes its tables every five minutes.
     await query('checkpoint')
-    await waitUntilCalm(cluster)
+    await cluster.waitForBackups()
     const since = new Date().toISOString()
     costs.push(await secondsOf(cluster, '$client backup run shop'))
     const gaps = `select at - lag(at) over (order by id) as gap from orders where at > '${since}'`

@@ -2,11 +2,11 @@
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { stringify } from 'yaml'
 import { sleep } from '#test/support/daemon.ts'
 import { condaProgram } from '#test/support/conda-program.ts'
 import { busySeconds } from '#test/support/load/process-cost.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
+import { stackOf } from './commands/large-stack.ts'
 import { MeasuredCluster } from './commands/machines.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 import { printProgress, printRound } from './run-benchmarks.ts'
@@ -23,24 +23,6 @@ const smallStack = 20
 const settleSeconds = 3
 
 const median = (samples: readonly number[]): number => quantile(samples, 0.5)
-
-/** Returns a stack in which only the first service depends on `version`. */
-function stackOf(count: number, version: number): string {
-  const numbers = Array.from({ length: count }, (_, at) => at + 1)
-  const serviceOf = (number: number) => ({
-    image: 'busybox',
-    command: ['sh', '-c', 'echo row >>/data/rows; exec sleep 86400'],
-    stop_signal: 'SIGKILL',
-    restart: 'always',
-    environment: { VERSION: number === 1 ? version : 0 },
-    volumes: [`v${number}:/data`],
-    deploy: { update_config: { monitor: '1s' } },
-  })
-  return stringify({
-    services: Object.fromEntries(numbers.map((number) => [`s${number}`, serviceOf(number)])),
-    volumes: Object.fromEntries(numbers.map((number) => [`v${number}`, {}])),
-  })
-}
 
 export async function* measureStackCost({
   rounds,

@@ -6,6 +6,7 @@ import { basename, join } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { DaemonCluster, runProgram } from '#test/support/daemon.ts'
 import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { cpuSeconds, exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import { formSwarm } from '../stack.ts'
@@ -23,10 +24,17 @@ export interface Cost {
 export class MeasuredCluster {
   /** The first one is the manager. */
   readonly engines: readonly [SwarmEngine, ...SwarmEngine[]]
+  /** The processes of meshd's daemons. A peer has none. */
+  readonly daemonPids: readonly number[]
   readonly #env: NodeJS.ProcessEnv
 
-  private constructor(engines: MeasuredCluster['engines'], env: NodeJS.ProcessEnv) {
+  private constructor(
+    engines: MeasuredCluster['engines'],
+    env: NodeJS.ProcessEnv,
+    daemonPids: readonly number[] = [],
+  ) {
     this.engines = engines
+    this.daemonPids = daemonPids
     this.#env = env
   }
 
@@ -50,12 +58,9 @@ export class MeasuredCluster {
 
     const MESH_HOST = `unix://${cluster.daemons[0]?.socketPath}`
     const client = join(release, 'bin/meshctl')
-    return new MeasuredCluster(engines, {
-      client,
-      MESH_HOST,
-      XDG_RUNTIME_DIR: dir,
-      DOCKER_CONFIG: dir,
-    })
+    const env = { client, MESH_HOST, XDG_RUNTIME_DIR: dir, DOCKER_CONFIG: dir }
+    const pids = cluster.daemons.map(({ pid }) => pid)
+    return new MeasuredCluster(engines, env, pids)
   }
 
   /** Starts a Swarm of one node. */
@@ -93,6 +98,17 @@ export class MeasuredCluster {
       ([, minutes, seconds]) => Number(minutes) * 60 + Number(seconds),
     ).slice(2)
     return { clientMs: ((user + system) * 1000) / runs, machinesMs }
+  }
+
+  /** Waits until no backup and no trial restore runs or is due. */
+  async waitForBackups(): Promise<void> {
+    const isIdle = `[[ ! $($client backup ls --format '{{.Next}}') =~ running|verifying|due ]]`
+    await eventually(() => this.run(isIdle), timeoutMs, 1000)
+  }
+
+  /** The CPU time of the daemons, and of their programs that have exited. */
+  daemonsMs(): number {
+    return this.daemonPids.reduce((ms, pid) => ms + 1000 * secondsOf(pid), 0)
   }
 
   /** The CPU time of all processes in the machines' networks, and of their children that have exited. */

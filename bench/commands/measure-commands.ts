@@ -14,10 +14,11 @@ import {
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
 import { printProgress } from '../run-benchmarks.ts'
+import { measureLargeStack } from './large-stack.ts'
 import { MeasuredCluster, type Cost } from './machines.ts'
 
 /** The groups of rows, for `--rows`. */
-export const commandRows = ['short', 'doctor', 'stream', 'large', 'small'] as const
+export const commandRows = ['short', 'doctor', 'stream', 'large', 'small', 'stack'] as const
 
 interface CommandsOptions {
   readonly commandRows: readonly (typeof commandRows)[number][]
@@ -42,10 +43,19 @@ const settleMs = 8000
 
 export async function* measureCommands(options: CommandsOptions): AsyncIterable<Result> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-commands-'))
-  await using scope = new AsyncDisposableStack()
   const dir = folder.path
   printProgress('building and starting the nodes')
   await buildRelease({ directory: join(dir, 'release') })
+
+  yield* compareWithPeers(options, dir)
+  if (options.commandRows.includes('stack')) yield* measureLargeStack(dir, options.services)
+}
+
+async function* compareWithPeers(options: CommandsOptions, dir: string): AsyncIterable<Result> {
+  const rows = options.commandRows.filter((row) => row !== 'stack')
+  if (rows.length === 0) return
+
+  await using scope = new AsyncDisposableStack()
   const ours = await MeasuredCluster.ofMeshd(join(dir, 'release'), join(dir, 'ours'), scope)
   const swarm = await MeasuredCluster.ofSwarm(join(dir, 'swarm'), scope)
   const setup = { ...options, ours, swarm, dir }
@@ -59,7 +69,7 @@ export async function* measureCommands(options: CommandsOptions): AsyncIterable<
     large: () => measureVolume(setup, 'large'),
     small: () => measureVolume(setup, 'small'),
   }
-  for (const row of options.commandRows) yield* groups[row]()
+  for (const row of rows) yield* groups[row]()
 }
 
 /** Writes a stack whose first two services have a task, and returns its path. */
@@ -209,12 +219,6 @@ async function* measureVolume(setup: Setup, kind: 'large' | 'small'): AsyncItera
   const { ours, swarm, megabytes } = setup
   const dir = join(setup.dir, kind)
   const restic = `RESTIC_PASSWORD=test restic --cache-dir ${dir}/cache --repo ${dir}/repository`
-  const waitUntilCalm = () =>
-    eventually(
-      () =>
-        ours.run(`[[ ! $($client backup ls --format '{{.Next}}') =~ running|verifying|queued ]]`),
-      300_000,
-    )
 
   // Both repositories exist and have been tried before the data comes, so no first run is measured.
   await ours.run(`$client node update --label-add ${kind}=yes n2`)
@@ -264,7 +268,7 @@ async function* measureVolume(setup: Setup, kind: 'large' | 'small'): AsyncItera
     },
   ]
   for (const { verb, ourLine, peer, theirLine, ...limits } of steps) {
-    await waitUntilCalm()
+    await ours.waitForBackups()
     const comparison = {
       name: `${verb} of ${size}`,
       peer: `${peer} on a local disk`,
