@@ -1,5 +1,5 @@
 // Runs several programs from one launcher. A launcher costs ten times as much as rsync does for a small volume.
-import { lstat, rmdir } from 'node:fs/promises'
+import { lstat, rmdir, unlink } from 'node:fs/promises'
 import type { ProgramJob } from '#platform/kernel/sandbox/program-job.ts'
 import { findProgram, runProgram } from '#platform/runtime/run-program.ts'
 import { failureOf, missingProgram, type CopyProgram } from './programs.ts'
@@ -77,7 +77,11 @@ export async function runCommands(
 /** Like `removeTree`, from one launcher. The folders must be meshd's own, and may be missing. */
 export async function removeTrees(folders: readonly string[]): Promise<void> {
   const existing = []
-  for (const folder of folders) if (await lstat(folder).catch(() => null)) existing.push(folder)
+  for (const folder of folders) {
+    const found = await lstat(folder).catch(() => null)
+    if (found?.isDirectory()) existing.push(folder)
+    else if (found) await unlink(folder)
+  }
 
   const commands = existing.map((folder): CopyCommand => ({
     program: 'find',

@@ -8,7 +8,6 @@ import { dirname, join } from 'node:path'
 import { z } from 'zod'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import type { CopyCommand } from '../copy/commands.ts'
-import { removeTree } from '../copy/programs.ts'
 import { exists, replaceFile, syncFolder, unlessMissing } from '../volumes/volume-files.ts'
 import type { VolumePaths } from '../volumes/volume-files.ts'
 import { FolderCopy, type PlaceBaseline } from './folder-copy.ts'
@@ -112,11 +111,15 @@ export async function readBaseline(copy: SavedCopy, nowMs: number): Promise<Plac
   }
 }
 
-/** Deletes the copies of a volume that none of these restore points has. */
-export async function removeSavedCopies(
+/**
+ * Gives up the copies of a volume that none of these restore points has.
+ *
+ * @returns The paths that the caller must then delete.
+ */
+export async function discardSavedCopies(
   paths: VolumePaths,
   retainedIds: ReadonlySet<string>,
-): Promise<void> {
+): Promise<string[]> {
   const copies = await listSavedCopies(paths)
   const isRetained = (copy: SavedCopy): boolean =>
     [...pointsOf(copy), copy.state.installedFor ?? ''].some((id) => retainedIds.has(id))
@@ -129,12 +132,14 @@ export async function removeSavedCopies(
     }
     await syncFolder(directory)
   }
-  if (unused.length === copies.length) return removeTree(savedCopiesRoot(paths))
+  if (unused.length === copies.length) return [savedCopiesRoot(paths)]
 
+  const trees = []
   for (const { number, directory } of unused) {
     const names = number === 0 ? (await readdir(directory)).filter((it) => !/^\d+$/.test(it)) : ['']
-    for (const name of names) await removeTree(join(directory, name))
+    trees.push(...names.map((name) => join(directory, name)))
   }
+  return trees
 }
 
 interface PointCopyOptions {

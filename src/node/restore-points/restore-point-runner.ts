@@ -19,8 +19,9 @@ import {
 import { volumeById } from '#model/volumes/volume.ts'
 import { Controller, type ControllerDeps } from '#platform/runtime/controller.ts'
 import { watchClock, type ClockWatch } from '../copy/changed-files.ts'
+import { removeTrees } from '../copy/commands.ts'
 import type { DataAccess } from '../data/access.ts'
-import { removeSavedCopies, savedCopiesRoot } from '../data/saved-copies.ts'
+import { discardSavedCopies, savedCopiesRoot } from '../data/saved-copies.ts'
 import { listKeptFolders } from '../volumes/kept-folders.ts'
 import { exists, volumePaths } from '../volumes/volume-files.ts'
 import { compareData } from './compare-data.ts'
@@ -264,7 +265,7 @@ export class RestorePointRunner implements AsyncDisposable {
 
   /** Removes the copies that no restore point has. While one is being made, any copy of its volumes may be its base. */
   async #removeUnusedCopies(points: readonly RestorePoint[]): Promise<void> {
-    const { engine, catalog, log } = this.#deps
+    const { engine, catalog } = this.#deps
     const retainedIds = retainedIdsOf(catalog())
     const uses = points
       .filter(({ Id }) => retainedIds.has(Id))
@@ -273,24 +274,41 @@ export class RestorePointRunner implements AsyncDisposable {
 
     const root = await engine.volumes.dataRoot()
     const copied = (this.#copied ??= new Map((await listCopies(root)).map((name) => [name, null])))
+    const due: string[] = []
     for (const name of new Set([...copied.keys(), ...usesByName.keys()])) {
       const users = (usesByName.get(name) ?? []).map(({ point }) => point)
       const ids = users.some(isBeingMade) ? null : users.map(({ Id }) => Id).join()
       const isDue = ids !== null && ids !== copied.get(name)
       if (ids === '') copied.delete(name)
       else copied.set(name, ids)
-      if (!isDue) continue
+      if (isDue) due.push(name)
+    }
 
-      this.#enqueue([name], async () => {
-        if (copied.get(name) === null) return
-        await removeSavedCopies(volumePaths(root, name), retainedIdsOf(catalog())).catch(
-          (error: unknown) =>
-            log.warn(
-              { volume: name, reason: describeFault(error) },
-              'cannot remove a restore point',
-            ),
-        )
-      })
+    // A volume whose step goes on must not hold up the others.
+    const { idle = [], busy = [] } = Object.groupBy(due, (name) =>
+      this.#queues.has(name) ? 'busy' : 'idle',
+    )
+    for (const names of [idle, ...busy.map((name) => [name])]) {
+      if (names.length > 0) this.#enqueue(names, () => this.#removeCopies(root, names))
+    }
+  }
+
+  /** Deletes the unused copies of these volumes from one launcher. After a failure, it tries each by itself. */
+  async #removeCopies(root: string, names: readonly string[]): Promise<void> {
+    const { catalog, log } = this.#deps
+    try {
+      const trees = []
+      for (const name of names) {
+        if (this.#copied?.get(name) === null) continue
+        trees.push(...(await discardSavedCopies(volumePaths(root, name), retainedIdsOf(catalog()))))
+      }
+      await removeTrees(trees)
+    } catch (error) {
+      if (names.length > 1) {
+        for (const name of names) await this.#removeCopies(root, [name])
+        return
+      }
+      log.warn({ volume: names[0], reason: describeFault(error) }, 'cannot remove a restore point')
     }
   }
 
