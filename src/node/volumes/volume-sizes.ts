@@ -41,6 +41,8 @@ export interface VolumeSizesDeps {
 interface Measured {
   record: VolumeRecord
   sizeBytes: number | null
+  /** It had no data in its first record, as the volumes of a new stack. */
+  readonly wasEmpty: boolean
   writtenAtMs?: Readonly<Record<string, number>>
   dueMs: number
   /** The time between two measurements. It doubles while the size stays the same. */
@@ -116,7 +118,13 @@ export class VolumeSizes {
       known.dueMs = -Infinity
       delete known.last
     }
-    const fresh = { record, sizeBytes: null, dueMs: -Infinity, intervalMs: minIntervalMs }
+    const fresh = {
+      record,
+      sizeBytes: null,
+      wasEmpty: !record.hasData,
+      dueMs: -Infinity,
+      intervalMs: minIntervalMs,
+    }
     const volume = isSame ? Object.assign(known, { record }) : fresh
     this.#volumes.set(key, volume)
     this.#schedule(this.#dueMsOf([key, volume]))
@@ -255,8 +263,9 @@ export class VolumeSizes {
 const isOfFolder = (key: RecordKey): boolean => isKeptFolder(key.slice(keyPrefix.length))
 
 /** Whether a volume is small, and lies in no other. `du` counts a file only once. */
-const isSmall = ({ sizeBytes, record: { device, realPath } }: Measured): boolean =>
-  sizeBytes !== null && sizeBytes <= batchLimits.bytes && (device ?? realPath) === undefined
+const isSmall = ({ sizeBytes, wasEmpty, record: { device, realPath } }: Measured): boolean =>
+  (sizeBytes === null ? wasEmpty : sizeBytes <= batchLimits.bytes) &&
+  (device ?? realPath) === undefined
 
 const contentOf = (record: VolumeRecord) => [record.hasData, record.folders, record.writtenAtMs]
 

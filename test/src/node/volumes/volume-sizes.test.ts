@@ -75,6 +75,14 @@ test('volumes that have turned out small are measured together', async () => {
   assert.deepEqual(published.at(-1), ['volume/b', { ...filled, sizeBytes: 20 }])
 })
 
+test('new volumes get their first sizes together, also if data has come meanwhile', async () => {
+  const { clock, sizes, measured } = start({ a: 1, b: 2, adopted: 3 })
+  for (const name of ['a', 'b']) sizes.publish(`volume/${name}`, { exists: true, hasData: false })
+  for (const name of ['b', 'adopted']) sizes.publish(`volume/${name}`, filled)
+  await clock.run(3000)
+  assert.deepEqual(measured, ['a,b', 'adopted'])
+})
+
 test('an idle volume is measured again only when its file system changes, or after half an hour', async () => {
   const bytes = { a: 2 ** 30, other: 0 }
   const { clock, sizes, measured } = start(bytes)
