@@ -89,11 +89,11 @@ export class DataGate {
     for (const [taskId, sources] of this.#orphans) {
       stopping.push({ taskId, task: this.#assigned.get(taskId), sources })
     }
-    for (const { id: taskId, mayRun, mounts } of this.#controllers.values()) {
-      const task = this.#assigned.get(taskId)
-      if (mayRun && task?.isRunnable !== true) {
-        stopping.push({ taskId, task, sources: writtenSourcesOf(mounts) })
-      }
+    for (const controller of this.#controllers.values()) {
+      if (!controller.mayRun) continue
+      const task = this.#assigned.get(controller.id)
+      if (task?.isRunnable === true) continue
+      stopping.push({ taskId: controller.id, task, sources: writtenSourcesOf(controller.mounts) })
     }
     return stopping
   }

@@ -51,6 +51,12 @@ export class DockerVolumes implements EngineVolumes {
   /** By container id. A deploy asks for those of each volume of its stack. */
   readonly #mounts = new QuickLRU<string, RunningMounts>({ maxSize: maxCachedContainers })
   readonly #listRunning = shareReads(() => this.#calls.listContainers())
+  readonly #listLocal = shareReads(async () => {
+    const { Volumes } = await this.#calls.run((abortSignal) =>
+      this.#docker.listVolumes({ filters: { driver: ['local'] }, abortSignal }),
+    )
+    return Volumes ?? []
+  })
 
   constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls, dataDir?: string) {
     this.#owner = owner
@@ -74,11 +80,8 @@ export class DockerVolumes implements EngineVolumes {
   }
 
   async list(): Promise<readonly string[]> {
-    const filters = { driver: ['local'] }
-    const { Volumes } = await this.#calls.run((abortSignal) =>
-      this.#docker.listVolumes({ filters, abortSignal }),
-    )
-    return (Volumes ?? []).map(({ Name }) => Name).filter((name) => !anonymousName.test(name))
+    const names = (await this.#listLocal()).map(({ Name }) => Name)
+    return names.filter((name) => !anonymousName.test(name))
   }
 
   async inspect(name: string): Promise<EngineVolume | null> {
@@ -115,8 +118,10 @@ export class DockerVolumes implements EngineVolumes {
       [...names, ...bound].includes(Name) ||
       (Type === 'bind' && isIn(paths, Source) && !isIn(ignored, Source))
     const isFiltered = paths.length === 0 && !names.some(mayBeNameForPath)
-    const filters = isFiltered ? { volume: [...names] } : {}
-    const running = (await this.#calls.listContainers({ filters })).map(withTakenOverNames)
+    const listed = isFiltered
+      ? await this.#calls.listContainers({ filters: { volume: [...names] } })
+      : await this.#listRunning()
+    const running = listed.map(withTakenOverNames)
     await this.files?.settle(paths)
 
     const users = running.filter(({ Mounts }) => isFiltered || Mounts.some(isWanted))
@@ -133,10 +138,7 @@ export class DockerVolumes implements EngineVolumes {
   }
 
   async #volumesBoundIn(paths: readonly string[]): Promise<string[]> {
-    const { Volumes } = await this.#calls.run((abortSignal) =>
-      this.#docker.listVolumes({ filters: { driver: ['local'] }, abortSignal }),
-    )
-    return (Volumes ?? []).flatMap(({ Name, Driver, Options }) => {
+    return (await this.#listLocal()).flatMap(({ Name, Driver, Options }) => {
       const folder = boundFolderOf({ driver: Driver, options: Options ?? {}, labels: {} })
       return folder && paths.some((path) => containsPath(path, folder)) ? Name : []
     })
