@@ -9,6 +9,9 @@ import type { ContainerSpec, Driver, Mount } from './container-spec.ts'
 
 export type { ContainerSpec, JsonObject }
 
+/** The label that names the stack of a service, container, network, volume, secret or config. */
+export const namespaceLabel = 'com.docker.stack.namespace'
+
 /** The desired state of a service, as a client submits it. */
 export interface ServiceSpec {
   readonly Name: string

@@ -14,6 +14,7 @@ import type {
   UpdateConfig,
   UpdateStatus,
 } from './docker.ts'
+import { namespaceLabel } from './docker.ts'
 import { imageKey } from './formats/image-reference.ts'
 import { isSameHostPort } from './labels/container-options.ts'
 import { parseMeshLabels, type MeshLabels } from './labels/mesh-labels.ts'
@@ -23,8 +24,7 @@ import { isScaledToZero, modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 import { effectiveSpecOf, losesDefault } from './anonymous-volumes.ts'
 
-/** The label that names the stack of a service, container, network, volume, secret or config. */
-export const namespaceLabel = 'com.docker.stack.namespace'
+export { namespaceLabel }
 
 /** The label in which a stack keeps the image of a service as its files spell it. */
 export const imageLabel = 'com.docker.stack.image'

@@ -1,13 +1,12 @@
 // `stack ls`, `services` and `ps`. Scripts call them often, so they load without the other commands.
 // A stack is the objects with its label.
 import type { Command } from 'commander'
+import { namespaceLabel } from '#model/docker.ts'
 import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
 import { listFormatHelp, withListFlags, withPsFlags } from '../flags/common-flags.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import type { TaskListingOptions } from '../output/task-listing.ts'
-import { listServices } from '../service/list.ts'
 import { printTasksOf } from '../service/tasks.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session, WithSession } from '../session/session.ts'
@@ -64,6 +63,7 @@ async function listStackServices(
 ): Promise<void> {
   await servicesOfStack(session, stack)
   const filter = [...(flags.filter ?? []), `label=${namespaceLabel}=${stack}`]
+  const { listServices } = await import('../service/list.ts')
   await listServices(session, { ...flags, filter })
 }
 
