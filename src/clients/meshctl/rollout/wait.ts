@@ -8,6 +8,8 @@ import type { CliIo } from '../session/session.ts'
 import type { Convergence } from './convergence.ts'
 
 const pollMs = 200
+const pollMsPerObject = 15
+const maxPollMs = 1000
 /** The time to wait without `--timeout`, where no update settings apply. */
 export const defaultTimeoutMs = 600_000
 /** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */
@@ -67,12 +69,27 @@ export const waitOptions = ({
 /** Marks the flags of a command that writes routes, so that its wait fails for an outranked route. */
 export const withRouteCheck = (flags: WaitFlags): WaitFlags => ({ ...flags, writesRoutes: true })
 
-/** Repeats `poll` until it returns true. Returns false if the user interrupts the wait first. */
-export async function pollUntil(io: CliIo, poll: () => Promise<boolean>): Promise<boolean> {
+/**
+ * Returns the pause after a poll of `count` services or volumes. It grows with them, so that the wait for a
+ * large stack does not take the time in which its nodes would start the tasks.
+ */
+export const pauseAfterPollMs = (count: number, minMs = pollMs): number =>
+  Math.min(maxPollMs, Math.max(minMs, count * pollMsPerObject))
+
+/**
+ * Repeats `poll` until it returns true. Returns false if the user interrupts the wait first.
+ *
+ * @param countPolled - How many services or volumes the last poll has read.
+ */
+export async function pollUntil(
+  io: CliIo,
+  poll: () => Promise<boolean>,
+  countPolled = (): number => 1,
+): Promise<boolean> {
   const interrupt = io.watchInterrupt()
   while (!(await poll())) {
     if (interrupt.aborted) return false
-    await io.sleep(pollMs)
+    await io.sleep(pauseAfterPollMs(countPolled()))
   }
   return true
 }

@@ -6,7 +6,13 @@ import type { ApiService } from '#model/responses/objects.ts'
 import { hasEnded } from '#model/task.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { hasFailed } from '../output/progress.ts'
-import { defaultTimeoutMs, nullIfTransient, waitOptions, type WaitFlags } from '../rollout/wait.ts'
+import {
+  defaultTimeoutMs,
+  nullIfTransient,
+  pauseAfterPollMs,
+  waitOptions,
+  type WaitFlags,
+} from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
@@ -78,7 +84,7 @@ export async function waitUntilStopped(
   const graceNs = services.map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.StopGracePeriod ?? 0)
   const timeoutMs = waitOptions(flags).timeoutMs ?? defaultTimeoutMs + Math.max(...graceNs) / 1e6
 
-  const hasStopped = await pollFor(session, timeoutMs, async () => {
+  const hasStopped = await pollFor(session, services, timeoutMs, async () => {
     const [tasks, nodes] = await Promise.all([
       tasksOf(session, services),
       client.call('GET /nodes'),
@@ -104,7 +110,7 @@ export async function waitUntilStarted(
     ({ Spec }) => !isJob(Spec.Mode) && Spec.Mode?.Replicated?.Replicas !== 0,
   )
   if (awaited.length === 0) return
-  await pollFor(session, maxStartWaitMs, async () => {
+  await pollFor(session, awaited, maxStartWaitMs, async () => {
     const started = (await tasksOf(session, awaited)).filter(
       (it) =>
         it.DesiredState !== 'remove' &&
@@ -121,13 +127,14 @@ const tasksOf = ({ client }: Session, services: readonly Service[]) =>
 /** Polls until `isDone`, also through an outage of the cluster. Returns false at the timeout. */
 async function pollFor(
   { io }: Session,
+  services: readonly Service[],
   timeoutMs: number,
   isDone: () => Promise<boolean>,
 ): Promise<boolean> {
   const deadlineMs = io.nowMs() + timeoutMs
   while (!(await isDone().catch(nullIfTransient))) {
     if (io.nowMs() >= deadlineMs) return false
-    await io.sleep(pollMs)
+    await io.sleep(pauseAfterPollMs(services.length, pollMs))
   }
   return true
 }

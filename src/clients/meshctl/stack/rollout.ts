@@ -110,6 +110,8 @@ class Rollout {
   #ordered: readonly RolloutEntry[] = []
   /** The services that have a part in this deploy, as of the last poll. */
   #members: readonly DeployedMember[] = []
+  /** How many services the last poll has read. */
+  #polledCount = 0
 
   constructor(
     session: Session,
@@ -136,7 +138,7 @@ class Rollout {
     this.#ordered = await this.#findOrdered(steps)
     await restorePoint.begin(steps, this.#options.fence)
 
-    const hasEnded = await pollUntil(io, async () => {
+    const poll = async (): Promise<boolean> => {
       if (restorePoint.point?.Phase !== 'ready') await restorePoint.poll()
       if (restorePoint.isAborted || verdictOf(this.#members) !== null) skipPending(entries)
       for (const entry of entries) await this.#advance(entry)
@@ -147,7 +149,8 @@ class Rollout {
       const rows = entries.map((entry) => this.#rowOf(entry))
       await this.#view.show(rows, entries.every(isSettled))
       return this.#hasEnded(entries, routes)
-    })
+    }
+    const hasEnded = await pollUntil(io, poll, () => this.#polledCount)
     if (!hasEnded) throw this.#interrupted(entries)
 
     await restorePoint.poll()
@@ -379,6 +382,7 @@ class Rollout {
       client.call('GET /tasks', { query: { filters: { ...filters, '_up-to-date': ['true'] } } }),
     ])
 
+    this.#polledCount = services.length
     const { deployId } = this.#options
     this.#members = services.filter((it): it is DeployedMember => it.Deploy?.ID === deployId)
 

@@ -228,7 +228,7 @@ export async function followVolumes(
   const view = new TransferProgressView(io, isQuiet)
   let volumes: VolumeReport[] = []
   let respondedAtMs = io.nowMs()
-  const hasEnded = await pollUntil(io, async () => {
+  const poll = async (): Promise<boolean> => {
     const listing = client.call('GET /mesh/volumes', {
       query: { filters: JSON.stringify(filters) },
     })
@@ -242,8 +242,8 @@ export async function followVolumes(
     volumes = listed
     view.show(listed)
     return isDone(listed)
-  })
-  if (hasEnded) return volumes
+  }
+  if (await pollUntil(io, poll, () => volumes.length)) return volumes
   const hint = 'meshctl volume ls shows the progress'
   const work = volumes.some(({ DrainWait }) => DrainWait) ? 'drain' : 'copy'
   throw new CommandError(exitCodes.interrupted, {
