@@ -6,7 +6,7 @@ import type { Task } from '#model/docker.ts'
 import { isInLatestRun, visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { serviceById } from '#model/service.ts'
+import { serviceById, serviceByName } from '#model/service.ts'
 import { runningAtMs, taskById, tasksByNode, tasksByService } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
@@ -145,7 +145,7 @@ function resolveNames(
   self: string,
   isVisible: Visibility,
 ): Filters {
-  const toIds = (key: string, find: (reference: string) => Stored<unknown>): string[] =>
+  const toIds = (key: string, find: (reference: string) => { readonly id: string }): string[] =>
     (filters.get(key) ?? []).map((reference) => {
       try {
         return find(reference).id
@@ -154,7 +154,11 @@ function resolveNames(
         throw error
       }
     })
-  const services = toIds('service', (reference) => findService(view, reference, isVisible))
+  // A removal polls with the ids of all its services, and a search that fails is dear.
+  const isPlainId = (it: string): boolean => isId(it) && !serviceByName(view.catalog, it)
+  const services = toIds('service', (reference) =>
+    isPlainId(reference) ? { id: reference } : findService(view, reference, isVisible),
+  )
   const nodes = toIds('node', (reference) => findNode(view, reference, self))
   return new Map([...filters, ['service', services], ['node', nodes]])
 }

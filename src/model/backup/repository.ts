@@ -341,7 +341,26 @@ export function updateRepository(catalog: CatalogReader, body: BackupRepository)
 export const repositoriesOfVolume = (
   catalog: CatalogReader,
   volumeId: string,
-): BackupRepository[] => repositoriesOf(catalog).filter(({ Volume }) => Volume?.ID === volumeId)
+): readonly BackupRepository[] => byVolumeId(repositoriesOf(catalog)).get(volumeId) ?? []
+
+const byVolumeId = memoize((all: readonly BackupRepository[]) =>
+  Map.groupBy(all, ({ Volume }) => Volume?.ID),
+)
+
+/** Lists the repositories whose volume or included mount has this name. */
+export const repositoriesNamed = (
+  catalog: CatalogReader,
+  name: string,
+): readonly BackupRepository[] => byName(repositoriesOf(catalog)).get(name) ?? []
+
+const byName = memoize((all: readonly BackupRepository[]) => {
+  const groups = new Map<string | undefined, BackupRepository[]>()
+  for (const it of all) {
+    const names = new Set([it.Volume?.Name, it.Mount?.Source])
+    for (const name of names) groups.getOrInsert(name, []).push(it)
+  }
+  return groups
+})
 
 /** The id of the volume on whose home a repository's runs take place. */
 export const sourceVolumeIdOf = ({ DumpOf, Volume }: BackupRepository): string =>

@@ -3,11 +3,12 @@ import { nodeId, type NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   isShrunken,
-  repositoriesOf,
+  repositoriesNamed,
   type Backup,
   type BackupRepository,
 } from '../backup/repository.ts'
 import { backupTargetByName } from '../backup/target.ts'
+import { memoize } from '../catalog-object.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { nodeById, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
@@ -17,7 +18,7 @@ import { claimsTo, type VolumeClaim } from './claims.ts'
 import { dataFolder, isExpiring, setAsideAtMs } from './folders.ts'
 import { isKeptFolder } from './kept-folders.ts'
 import { classifyTaskMounts } from './mounts.ts'
-import { restorePointsOf } from './restore-point.ts'
+import { restorePointsOf, type RestorePoint } from './restore-point.ts'
 import { servicesOfVolume } from './users.ts'
 import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
 
@@ -99,7 +100,7 @@ export const repositoriesFor = (
   { catalog }: { readonly catalog: CatalogReader },
   owner: { readonly id: string | null; readonly name: string },
 ): BackupRepository[] =>
-  repositoriesOf(catalog).filter(({ Volume, Mount, NextAtMs }) => {
+  repositoriesNamed(catalog, owner.name).filter(({ Volume, Mount, NextAtMs }) => {
     if (Volume?.Name === owner.name) {
       return Volume.ID === owner.id || volumeById(catalog, Volume.ID) === undefined
     }
@@ -167,7 +168,7 @@ export function listPerNodeCopies(view: ClusterView, volume: VolumeView): Volume
     const isLive = copy.Kind === 'stray' && tasksOfNode(catalog, nodeId(copy.NodeID)).some(mountsIt)
     return isLive ? { ...copy, Kind: 'live', At: '' } : copy
   })
-  const backups = repositoriesOf(catalog).flatMap((repository) => {
+  const backups = repositoriesNamed(catalog, volume.name).flatMap((repository) => {
     if (repository.Mount?.Source !== volume.name) return []
     const { ID: id = '', Name = '' } = repository.Volume ?? {}
     const Node = Name.slice(volume.name.length + 1)
@@ -256,6 +257,11 @@ function diskCopies(view: ClusterView, volume: VolumeView): VolumeCopy[] {
     })
 }
 
+/** By the id of a volume: the node that has its copy for a restore point. */
+const homesIn = memoize(
+  ({ Volumes }: RestorePoint) => new Map(Volumes.map((it) => [it.ID, it.Home])),
+)
+
 function restorePointCopies(view: ClusterView, { id, name, home }: VolumeView): VolumeCopy[] {
   const node = nodeById(view.catalog, home ?? '')
   if (node === undefined) return []
@@ -264,8 +270,7 @@ function restorePointCopies(view: ClusterView, { id, name, home }: VolumeView): 
   if (record !== undefined && record.marker?.id !== id) return []
 
   return restorePointsOf(view.catalog).flatMap(([, point]) => {
-    const hasCopy = point.Volumes.some(({ ID, Home }) => ID === id && Home === home)
-    if (point.Phase !== 'ready' || !hasCopy) return []
+    if (point.Phase !== 'ready' || homesIn(point).get(id) !== home) return []
 
     const Folder = `restore-point/${point.Id}`
     return {

@@ -1,6 +1,6 @@
 // The volumes of a stack, and the hold that keeps their tasks stopped until all of them are restored.
-import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
-import { typedBody } from '../catalog-object.ts'
+import type { CatalogIndex, CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
+import { memoize, typedBody } from '../catalog-object.ts'
 import { servicesInStack, stackOfService } from '../service.ts'
 import { repositoriesFor } from './copies.ts'
 import { usesByName, usesOfHome } from './users.ts'
@@ -34,12 +34,22 @@ export function stackRestoreState(
   catalog: CatalogReader,
   stack: string,
 ): 'running' | 'ended' | 'incomplete' {
-  const volumes = volumesInRestore(catalog, stack)
-  if (volumes.some(isBeingRestored)) return 'running'
-  const isComplete = volumes.every(({ body }) => body.StackRestore?.IsDone)
-  const hasChanged = volumes.some(({ body }) => body.StackRestore?.HasChanged)
+  const { isRunning, isComplete, hasChanged } = progressOf(
+    catalog.lookup(volumesByRestoredStack, stack),
+  )
+  if (isRunning) return 'running'
   return isComplete || !hasChanged ? 'ended' : 'incomplete'
 }
+
+/** Sums up the volumes of one restore. The report on each of them asks for it. */
+const progressOf = memoize((objects: readonly StoredObject[]) => {
+  const volumes = objects.map(volumeView)
+  return {
+    isRunning: volumes.some(isBeingRestored),
+    isComplete: volumes.every(({ body }) => body.StackRestore?.IsDone),
+    hasChanged: volumes.some(({ body }) => body.StackRestore?.HasChanged),
+  }
+})
 
 /** Whether the restore of a stack has failed for this volume, and waits for an operator. */
 export const isUnrestored = (
