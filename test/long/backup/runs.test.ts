@@ -164,7 +164,7 @@ test('a paused task fails no request, and is thawed in time, also without its da
     })
     assert.equal(stdout, 'first\n', stderr)
   }
-  assert.match(await run, /the task was thawed"\ntry: set mesh.backup.dump/)
+  assert.match(await run, /the tasks of data were thawed"\ntry: set mesh.backup.dump/)
   assert.match(
     await failureOf('doctor'),
     /error: the backup of volume data on target offsite failed/,

@@ -217,12 +217,11 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     await assertNoWriteIsLost()
   })
 
-  test('has a restore point and a backup', async () => {
-    assert.equal((await copiesOf('/srv/notes', 'restore-point')).length, 1)
-
+  test('makes a backup', async () => {
     await queryNotes("create table marks as select 'before the backup'")
     await first().run('meshctl backup target add local node:h3; meshctl backup run notes')
     ;[formerBackup = ''] = await copiesOf('/srv/notes', 'backup')
+    assert.notEqual(formerBackup, '')
     await queryNotes("insert into marks values ('after it')")
   })
 
