@@ -5,7 +5,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import type { Task } from '#model/docker.ts'
 import { dataOwnerNameOf, type ServiceView } from '#model/service.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
-import { holdsSlot, type TaskView } from '#model/task.ts'
+import { holdsSlot, isUnstarted, type TaskView } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { classifyMounts, classifyTaskMounts, type ClassifiedMount } from '#model/volumes/mounts.ts'
@@ -50,6 +50,7 @@ export function keptMountsOf(
     if (mount.class !== 'kept' && mount.class !== 'replicated') return false
     if (mount.isBind && !hasFolderHome(store, service, mount)) return false
     if (mount.isPerSlot) return true
+    if (isRemovedWithoutHome(store, task, service, mount)) return false
     if (service.mode.kind !== 'replicated') {
       // The parallel tasks of a job run where the data is, but give it no home.
       return mount.class === 'kept' || store.volumes.named(mount.source).length > 0
@@ -63,6 +64,20 @@ export function keptMountsOf(
     .filter(isKept)
     .toSorted((a, b) => Number(a.isBind && a.isWritable) - Number(b.isBind && b.isWritable))
   return [...new Map(mounts.map((mount) => [mount.source, mount])).values()]
+}
+
+/**
+ * Whether a started task has a mount without a home that its service no longer has. The label that made it
+ * a cache or shared storage has usually gone with it, and the mount must not become kept data for that.
+ */
+function isRemovedWithoutHome(
+  store: HomeStore,
+  task: TaskView,
+  service: ServiceView,
+  mount: ClassifiedMount,
+): boolean {
+  if (isUnstarted(task) || store.volumes.named(mount.source).length > 0) return false
+  return !localMountsOf(store, service).some(({ source }) => source === mount.source)
 }
 
 /** Whether a folder has a home, or is to get one. Several replicas keep only the home that one had. */

@@ -9,7 +9,7 @@ import { isNewToVolume } from '#model/volumes/foreign-writers.ts'
 import { reportVolumes } from '#model/volumes/report.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
-import { HomeCluster, statefulSpec, type StatefulOptions } from './home-cluster.ts'
+import { HomeCluster, statefulSpec, volumeMount, type StatefulOptions } from './home-cluster.ts'
 
 const bind = (Source: string, more: Partial<Mount> = {}): Mount => ({
   Type: 'bind',
@@ -96,6 +96,18 @@ test("so is the folder behind another stack's volume with o=bind", () => {
   cluster.deploy('inner', { ...member('shop', mount), on: 'b' })
   cluster.wait(4000)
   assert.deepEqual(partsOf(cluster), [['shop'], undefined])
+})
+
+test('shared storage that goes together with its label gets no home', () => {
+  for (const shared of [bind('/srv/db', { Target: '/films' }), volumeMount('films')]) {
+    const cluster = new HomeCluster()
+    const Labels = { 'mesh.volume.shared': '/films' }
+    cluster.deploy('db', { mounts: [volumeMount('data'), shared], Labels, on: 'b' })
+    cluster.wait(4000)
+    cluster.patchSpec('db', statefulSpec({ Labels: {}, on: 'b' }))
+    cluster.wait(4000)
+    assert.deepEqual(cluster.homes, ['data@b'])
+  }
 })
 
 describe('mesh.backup.exclude within a kept folder', () => {
