@@ -462,6 +462,8 @@ export class Restic {
         if (failed === undefined || skipped.length === maxUnreadableSnapshots) throw error
         skipped.push([failed, describeFault(error)])
         ids = ids.filter((id) => !id.startsWith(failed))
+        // An empty list would read as if the backups were gone.
+        if (ids.length === 0) throw error
       }
     }
     return { entries: [], skipped }

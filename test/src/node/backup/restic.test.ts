@@ -284,6 +284,7 @@ test('restic 0.20 lists the snapshots beside a damaged one, and none for an id t
   const found = await resticOf(repository).snapshots({ onUnreadable: (id) => skipped.push(id) })
   assert.deepEqual([found.map(({ id }) => id), skipped], [[sound], ['aaaaaaaa']])
   assert.deepEqual(await resticOf(repository).snapshots({ id: 'bbbbbbbb' }), [])
+  await assert.rejects(resticOf(repository).snapshots({ id: 'aaaaaaaa' }), /failed to load/)
 })
 
 test('a restore tells damaged data from other failures', async (t) => {
