@@ -21,7 +21,7 @@ import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { endRestores, withEndedRun, withRepeats } from './end-runs.ts'
 import { minuteMs, recordOfRun, withRequest, type BackupPlanInput } from './runs.ts'
 import { startRuns, trialDueMs } from './start-runs.ts'
-import { changedStateDueMs, isStateDue } from './state-backups.ts'
+import { changedStateDueMs, isStateDue, staysRequested } from './state-backups.ts'
 
 /** Delay of a repository's first backup. It lets the operator read what a new target will pause. */
 const firstBackupDelayMs = 15_000
@@ -41,10 +41,12 @@ export function planBackups(input: BackupPlanInput): Change[][] {
   const subjects = backupSubjectsOf(input.catalog)
   const hasStored = ({ body }: BackupSubject) => recordOfRun(body, input)?.Result === 'stored'
   const updates = subjects.map((subject) => {
-    const isStateStale = !subject.volume && isStateDue(subject, subjects, hasStored)
+    const isStateWanted =
+      !subject.volume &&
+      (isStateDue(subject, subjects, hasStored) || staysRequested(subject, subjects))
     const afterRun = withEndedRun(subject, input)
     const body = withNextTime(subject, withRepeats(subject, afterRun, input), input)
-    return putRepository(subject, isStateStale ? withRequest(body, 'backup') : body)
+    return putRepository(subject, isStateWanted ? withRequest(body, 'backup') : body)
   })
 
   const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]

@@ -58,6 +58,17 @@ export const isStateDue = (
   hasStored: (subject: BackupSubject) => boolean,
 ): boolean => subjects.some((it) => it.target === state.target && isUploading(it) && hasStored(it))
 
+/**
+ * Whether a requested backup of the state waits for a volume whose backup is under way or is to be repeated.
+ * It then outlasts an outage of the target, as that backup does.
+ */
+export function staysRequested(state: BackupSubject, subjects: readonly BackupSubject[]): boolean {
+  if (state.body.Requested?.includes('backup') !== true) return false
+  const goesOn = (it: BackupSubject): boolean =>
+    isUploading(it) || (it.volume !== null && Boolean(it.body.Interruptions?.backup?.Count))
+  return subjects.some((it) => it.target === state.target && goesOn(it))
+}
+
 const specDigestOf = memoize((service: StoredObject) => ({
   digest: hash32(JSON.stringify(typedBody('service', service).Spec)),
 }))

@@ -231,6 +231,26 @@ describe('the schedule of backups', () => {
     }
   })
 
+  test("keeps the state's request through an outage of the target, as that of the volume it waits for", () => {
+    const cluster = backedUp()
+    cluster.addTarget('offsite', { Address: 'node:n3', StoreNode: cluster.node(2) })
+    cluster.settle(minute)
+    while (cluster.repository('cluster').Run) cluster.reportRun('cluster')
+    cluster.request('backup', 'data')
+    cluster.put(
+      'backup-repository',
+      'offsite/cluster',
+      withBackupRequest(cluster.repository('cluster')),
+    )
+    const requestsOfState = () => cluster.repository('cluster').Requested
+
+    cluster.setNodeState(2, 'down')
+    cluster.reportRun('data', { ...failure, IsInterrupted: true })
+    assert.deepEqual(requestsOfState(), ['backup'])
+    cluster.settle(11 * minute)
+    assert.equal(requestsOfState(), undefined)
+  })
+
   test('lets the state wait for no further volume while it lacks a backup', () => {
     const cluster = backedUp()
     cluster.settle(minute)
