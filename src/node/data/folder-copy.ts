@@ -96,7 +96,7 @@ export class FolderCopy {
     const others = []
     for (const [file, { bytes }] of scan.largeFiles) {
       if (!(await this.#isOwnFile(file))) others.push(file)
-      else if (busy.includes(file)) commands.push(this.#prefetching(file, bytes))
+      else if (busy.includes(file)) commands.push(...this.#prefetching(file, bytes))
       else if (isLive || !asciiPath.test(file)) own.push(file)
       else commands.push(...this.#overwriting(file))
     }
@@ -124,12 +124,15 @@ export class FolderCopy {
     return name.equals(await realpath(name, 'buffer'))
   }
 
-  /** Returns the command that reads a file into the page cache, so that a pause does not wait for the disk. */
-  #prefetching(file: string, bytes: number): CopyCommand {
-    const { realPath } = this.place
+  /** Returns the commands that read a file and its copy into the page cache, so that a pause waits neither for the disk nor for memory. */
+  #prefetching(file: string, bytes: number): CopyCommand[] {
     const size = ['bs=1M', `count=${Math.ceil(bytes / 2 ** 20)}`]
-    const args = [`if=${join(realPath, file)}`, 'of=/dev/null', ...size, ...readFlags]
-    return { program: 'dd', args, job: { access: 'list', read: [realPath] }, allowedCodes: [1] }
+    return [this.place.realPath, this.folder].map((folder) => ({
+      program: 'dd',
+      args: [`if=${join(folder, file)}`, 'of=/dev/null', ...size, ...readFlags],
+      job: { access: 'list', read: [folder] },
+      allowedCodes: [1],
+    }))
   }
 
   /**
