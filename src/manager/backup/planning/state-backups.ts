@@ -58,15 +58,17 @@ export const isStateDue = (
   hasStored: (subject: BackupSubject) => boolean,
 ): boolean => subjects.some((it) => it.target === state.target && isUploading(it) && hasStored(it))
 
+/** Whether a volume's backup is under way, or is to be repeated. */
+const isUnfinished = (it: BackupSubject): boolean =>
+  isUploading(it) || (it.volume !== null && Boolean(it.body.Interruptions?.backup?.Count))
+
 /**
- * Whether a requested backup of the state waits for a volume whose backup is under way or is to be repeated.
+ * Whether a requested backup of the state waits for the unfinished backup of a volume.
  * It then outlasts an outage of the target, as that backup does.
  */
 export function staysRequested(state: BackupSubject, subjects: readonly BackupSubject[]): boolean {
   if (state.body.Requested?.includes('backup') !== true) return false
-  const goesOn = (it: BackupSubject): boolean =>
-    isUploading(it) || (it.volume !== null && Boolean(it.body.Interruptions?.backup?.Count))
-  return subjects.some((it) => it.target === state.target && goesOn(it))
+  return subjects.some((it) => it.target === state.target && isUnfinished(it))
 }
 
 const specDigestOf = memoize((service: StoredObject) => ({
