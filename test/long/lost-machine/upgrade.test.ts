@@ -81,11 +81,11 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
     return Copies.filter(({ Kind }) => Kind === kind).map(({ ID }) => ID)
   }
 
-  /** Lists the running containers with their start times, so that a restart counts as a change too. */
+  /** Lists the running tasks with their start times, so that a restart counts as a change too. */
   const runningTasks = (): Promise<string[]> =>
     runOnAll(
       lan,
-      "docker ps --quiet | xargs docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort",
+      "docker ps --quiet --filter label=mesh.service | xargs docker inspect -f '{{.Name}} {{.State.StartedAt}}' | sort",
     )
 
   /** Builds the example of both releases, and saves the images as `VERSION.tar`. */
