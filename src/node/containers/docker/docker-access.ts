@@ -10,7 +10,7 @@ import { backoffMs } from '#mesh/base/backoff.ts'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { SerialQueue } from '#mesh/base/fifo.ts'
 import { isInCidr } from '#mesh/base/ipv4.ts'
-import { describeFault } from '#mesh/base/mesh-error.ts'
+import { isFault } from '#mesh/base/mesh-error.ts'
 import { LogFrameDecoder, type LogFrame } from '#model/formats/log-frames.ts'
 import { inNetworkNamespace } from '#platform/kernel/network-namespace.ts'
 import type { ExecSpec } from '#wire/task-session/protocol.ts'
@@ -47,7 +47,9 @@ export class DockerAccess implements CreatedAccess {
   constructor(info: ContainerInspectInfo, deps: DockerAccessDeps) {
     this.#info = info
     this.#deps = deps
-    this.files = new DockerFiles(info, deps.client)
+    this.files = new DockerFiles(info, deps.client, (call, signal) =>
+      this.#afterOwnPause(call, signal),
+    )
     this.#processes = new TaskProcesses(info.State.Pid, (pid) => this.#contains(pid))
   }
 
@@ -226,16 +228,18 @@ export class DockerAccess implements CreatedAccess {
     throw engineFault('engine/refused', 'the engine closed the output of a command that still runs')
   }
 
-  /** Runs a call, and repeats it while the engine refuses it because a copy has paused the container. */
+  /** Runs a call, and repeats it while the engine refuses it during meshd's own pause for a copy. */
   async #afterOwnPause<T>(call: () => Promise<T>, signal: AbortSignal): Promise<T> {
     const { clock, pausedForBackup } = this.#deps
+    const isPaused = (): boolean => pausedForBackup?.has(this.#info.Id) === true
+
     for (let poll = 0; ; poll++) {
+      const wasPaused = isPaused()
       try {
         return await call()
       } catch (error) {
-        const isOwnPause =
-          pausedForBackup?.has(this.#info.Id) && /is paused/.test(describeFault(error))
-        if (!isOwnPause || poll === pausePolls.max) throw error
+        const mayWorkLater = isFault(error, 'engine/refused') && (wasPaused || isPaused())
+        if (!mayWorkLater || poll === pausePolls.max) throw error
       }
       await sleep(clock, pausePolls.periodMs, signal)
     }

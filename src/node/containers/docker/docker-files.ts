@@ -24,6 +24,9 @@ const symlinkBit = 2 ** 27
 /** The file systems in memory that every container has, such as the tmpfs at `/dev/shm`. */
 const kernelMounts = ['/dev', '/proc', '/sys']
 
+/** Runs a call, and repeats it if it is refused during meshd's own pause of the container. */
+type AfterOwnPause = (call: () => Promise<void>, signal: AbortSignal) => Promise<void>
+
 /**
  * Reads and writes the files of a container as tar archives. The engine keeps every path inside the container.
  * It holds the container's lock while an archive passes, so each is spooled, and no client sets that pace.
@@ -34,8 +37,13 @@ export class DockerFiles implements TaskFiles {
   /** Where the task's own tmpfs mounts are. */
   readonly #tmpfsPaths: readonly string[]
   readonly #client: DockerClient
+  readonly #afterOwnPause: AfterOwnPause
 
-  constructor({ Id, Mounts, HostConfig }: ContainerInspectInfo, client: DockerClient) {
+  constructor(
+    { Id, Mounts, HostConfig }: ContainerInspectInfo,
+    client: DockerClient,
+    afterOwnPause: AfterOwnPause,
+  ) {
     this.#containerId = Id
     this.#mounts = Mounts
     this.#tmpfsPaths = [
@@ -43,6 +51,7 @@ export class DockerFiles implements TaskFiles {
       ...Object.keys(HostConfig.Tmpfs ?? {}),
     ]
     this.#client = client
+    this.#afterOwnPause = afterOwnPause
   }
 
   async stat(path: string, signal: AbortSignal): Promise<PathStat | null> {
@@ -69,12 +78,7 @@ export class DockerFiles implements TaskFiles {
   async write(folder: string, archive: Readable, signal: AbortSignal): Promise<void> {
     await this.#requireOnDisk(folder, signal)
     await using whole = await spooled(archive, signal)
-
-    // A backup is reading the data of a paused container.
-    const container = this.#client.docker.getContainer(this.#containerId)
-    if ((await container.inspect({ abortSignal: signal })).State.Paused) {
-      throw engineFault('engine/refused', 'the container is paused')
-    }
+    await this.#afterOwnPause(() => this.#requireUnpaused(signal), signal)
 
     const upload = await this.#open('PUT', folder, signal)
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
@@ -83,6 +87,13 @@ export class DockerFiles implements TaskFiles {
         .pipe(inBatches(upload.once('response', resolve).on('error', reject)))
     })
     await text(await accepted(response))
+  }
+
+  /** Refuses a paused container. The engine would write into its data while a copy reads that. */
+  async #requireUnpaused(abortSignal: AbortSignal): Promise<void> {
+    const container = this.#client.docker.getContainer(this.#containerId)
+    const { State } = await container.inspect({ abortSignal })
+    if (State.Paused) throw engineFault('engine/refused', 'the container is paused')
   }
 
   /** Refuses a path in memory. The engine would use the folder that the mount hides, and report success. */

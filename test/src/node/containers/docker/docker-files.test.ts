@@ -30,7 +30,7 @@ test('a path in a tmpfs is refused, also behind a link, but not a volume inside 
   ]
   const info = { Id: 'id', Mounts, HostConfig: { Tmpfs: { '/cache': 'uid=1' } } }
   const client = new DockerClient(join(dir, 'socket'))
-  const files = new DockerFiles(info as unknown as ContainerInspectInfo, client)
+  const files = new DockerFiles(info as unknown as ContainerInspectInfo, client, (call) => call())
   const { signal } = context
   const calls = [
     (path: string) => files.stat(path, signal),
@@ -62,7 +62,7 @@ test("the engine's request for an archive does not last as long as a slow client
   })
   await once(engine.listen(join(dir, 'socket')), 'listening')
   const info = { Id: 'id', Mounts: [], HostConfig: {} } as unknown as ContainerInspectInfo
-  const files = new DockerFiles(info, new DockerClient(join(dir, 'socket')))
+  const files = new DockerFiles(info, new DockerClient(join(dir, 'socket')), (call) => call())
 
   const unread = await files.read('/data', context.signal)
   await sent.promise
