@@ -1,6 +1,7 @@
 // Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
+import { compareFlaws, type BackupFlaws } from '#model/backup/flaws.ts'
 import { epochOfFolder, folderOf, isShrunken, repositoriesOf } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
 import { describeShrinkage, isMostlyLost, withSizeCheck } from '#model/backup/size-check.ts'
@@ -93,11 +94,21 @@ const judgedWith = (
 const hasLostData = (members: readonly RunMember[]): boolean =>
   isMostlyLost(members.map(({ backup }) => backup))
 
-/** Ranks a backup by its flaws: 2 for an incomplete run, and 1 for a loss of size unless `--at` names it. */
-function flawsOf(listing: Listing, backup: Backup, query: BackupQuery): number {
-  const isPartial = query.together !== undefined && !isComplete(listing, backup)
-  const isLoss = hasLostData(judgedWith(listing, backup, query)) && !isNamedBy(backup, query.At)
-  return (isPartial ? 2 : 0) + (isLoss ? 1 : 0)
+/** Returns the flaws of a backup's data. A loss of size is none if `--at` names the backup. */
+const dataFlawsOf = (listing: Listing, backup: Backup, query: BackupQuery): BackupFlaws => ({
+  isPartial: query.together !== undefined && !isComplete(listing, backup),
+  isShrunken: hasLostData(judgedWith(listing, backup, query)) && !isNamedBy(backup, query.At),
+})
+
+/** Returns the flaws that count between targets, beside those of the data. */
+function targetFlawsOf(listing: Listing, backup: Backup, query: BackupQuery): BackupFlaws {
+  const members = judgedWith(listing, backup, query)
+  return {
+    isUnanswered: members.some((it) =>
+      it.listing.errors.has(folderOf(it.listing.repository, it.backup)),
+    ),
+    isDoubted: members.some((it) => doubtAbout(it.backup, it.listing) !== undefined),
+  }
 }
 
 const isById = ({ At }: BackupQuery): boolean => At !== undefined && parseRfc3339(At) === null
@@ -109,10 +120,10 @@ function pick(
   query: BackupQuery,
 ): { readonly backup: Backup | undefined; readonly passedOver: Backup | undefined } {
   const { repository, backups, unlisted } = listing
-  const firstGood = (some: readonly Backup[]): Backup | undefined => {
-    const flaws = some.map((it) => flawsOf(listing, it, query))
-    return some[flaws.indexOf(Math.min(...flaws))]
-  }
+  const firstGood = (some: readonly Backup[]): Backup | undefined =>
+    some
+      .map((backup) => ({ backup, flaws: dataFlawsOf(listing, backup, query) }))
+      .toSorted((a, b) => compareFlaws(a.flaws, b.flaws))[0]?.backup
 
   const listed = firstGood(backups.filter(matches))
   // The order in the catalog does not depend on a clock.
@@ -288,19 +299,8 @@ function adviseWithoutMatch(
   return `\`meshctl backup run ${name}\` takes a first backup. If the data is lost, \`meshctl volume inspect ${name}\` lists its copies, for --from; if it has none, \`meshctl volume restore ${name} --empty\` starts without data`
 }
 
-/** Ranks the backup that a target offers: by its flaws, then by a silent target, then by a failed trial restore. */
-function rankOf(listing: Listing, backup: Backup, query: BackupQuery): number {
-  const members = judgedWith(listing, backup, query)
-  const isUnanswered = members.some((it) =>
-    it.listing.errors.has(folderOf(it.listing.repository, it.backup)),
-  )
-  const isDoubted = members.some((it) => doubtAbout(it.backup, it.listing) !== undefined)
-  return 4 * flawsOf(listing, backup, query) + (isUnanswered ? 2 : 0) + (isDoubted ? 1 : 0)
-}
-
 /**
- * Chooses the newest matching backup. It prefers the volume's own to that of an earlier volume of its
- * name, and then the one of the lowest `rankOf`.
+ * Chooses the newest of the matching backups that `compareFlaws` prefers.
  *
  * @throws ApiError 404 if there is none, 409 if an empty one would hide that of an earlier volume, or 503 if that is not known.
  */
@@ -343,9 +343,14 @@ export async function chooseBackup(
       if (backup === undefined) return []
       const isOwn =
         listing.repository.Volume?.ID === owner.id || beside.includes(listing.repository)
-      return { ...listing, backup, rank: (isOwn ? 0 : 16) + rankOf(listing, backup, query) }
+      const flaws: BackupFlaws = {
+        isOfEarlierVolume: !isOwn,
+        ...dataFlawsOf(listing, backup, query),
+        ...targetFlawsOf(listing, backup, query),
+      }
+      return { ...listing, backup, flaws }
     })
-    .toSorted((a, b) => a.rank - b.rank || b.backup.AtMs - a.backup.AtMs)
+    .toSorted((a, b) => compareFlaws(a.flaws, b.flaws) || b.backup.AtMs - a.backup.AtMs)
 
   const warnings = picks.flatMap(({ repository: { Target: on }, errors, passedOver }) => [
     ...new Set(
