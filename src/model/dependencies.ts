@@ -1,6 +1,5 @@
 // What a service of a stack depends on, and the order in which services stop because of that.
-import type { ServiceSpec } from './docker.ts'
-import { namespaceLabel } from './service.ts'
+import { namespaceLabel, type ServiceSpec } from './docker.ts'
 
 /**
  * The label in which `meshctl stack deploy` lists the services that a service reaches through

@@ -24,8 +24,6 @@ import { isScaledToZero, modeView, type ModeView } from './service-mode.ts'
 import { taskSpecView, type TaskSpecView } from './task-spec.ts'
 import { effectiveSpecOf, losesDefault } from './anonymous-volumes.ts'
 
-export { namespaceLabel }
-
 /** The label in which a stack keeps the image of a service as its files spell it. */
 export const imageLabel = 'com.docker.stack.image'
 /** The label that lists the containers beside which a service may start, as `--accept` has named them. */

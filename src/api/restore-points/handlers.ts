@@ -10,13 +10,8 @@ import {
 } from '#model/data-rollback.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { RestorePointReport } from '#model/responses/restore-points.ts'
-import {
-  namespaceLabel,
-  serviceById,
-  serviceByName,
-  servicesInStack,
-  type ServiceView,
-} from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
+import { serviceById, serviceByName, servicesInStack, type ServiceView } from '#model/service.ts'
 import { isNodeLost, repositoriesFor } from '#model/volumes/copies.ts'
 import {
   homesOf,

@@ -2,8 +2,7 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { typedBody, updateChange } from '#model/catalog-object.ts'
 import { stackDeployKind } from '#model/cluster/stack-ticket.ts'
-import type { ServiceSpec } from '#model/docker.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { ApiError } from './api-error.ts'
 
 /** 409: a later deploy has begun to change the stack. */

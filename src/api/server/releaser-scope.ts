@@ -5,7 +5,7 @@ import { backupTargetsOf } from '#model/backup/target.ts'
 import { getBody } from '#model/catalog-object.ts'
 import { acmeSecretsOf } from '#model/edge/acme-settings.ts'
 import { storedEdgeSettings } from '#model/cluster/edge.ts'
-import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import {
   isImmutableImage,
   repositoryOf,
@@ -20,7 +20,7 @@ import {
   type DataSpec,
   type DataView,
 } from '#model/secrets/data-object.ts'
-import { namespaceLabel, previousSpecOf, servicesOf, type ServiceView } from '#model/service.ts'
+import { previousSpecOf, servicesOf, type ServiceView } from '#model/service.ts'
 import { servicesRollingBackTo, servicesUsing } from '#model/secret-users.ts'
 import { forbidden, type ApiError } from './api-error.ts'
 import type { Caller } from './deps.ts'

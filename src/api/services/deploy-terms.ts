@@ -4,7 +4,7 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import { deployNumberOf, withDeployNumber } from '#model/deploy-mark.ts'
-import type { DeployTerms, Service, ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type DeployTerms, type Service, type ServiceSpec } from '#model/docker.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiServiceDeploy } from '#model/responses/objects.ts'
@@ -12,7 +12,6 @@ import { isBeingChecked, type DeployMember } from '#model/service-deploy.ts'
 import { hasReplicas } from '#model/service-mode.ts'
 import {
   isRollback,
-  namespaceLabel,
   rollbackSpecOf,
   serviceById,
   serviceView,

@@ -13,7 +13,7 @@ import type {
   ServiceSummary,
   TaskSummary,
 } from '#model/cluster/watch.ts'
-import type { NetworkAddress } from '#model/docker.ts'
+import { namespaceLabel, type NetworkAddress } from '#model/docker.ts'
 import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
@@ -21,7 +21,6 @@ import { nodeById, nodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import {
   isRollback,
-  namespaceLabel,
   serviceView,
   servingOf,
   type PortView,

@@ -1,6 +1,7 @@
 // Chooses the home of a volume without data so that all of its services can start.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { namespaceLabel, servicesOf, type ServiceView } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
+import { servicesOf, type ServiceView } from '#model/service.ts'
 import { runningAtMs } from '#model/task.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'

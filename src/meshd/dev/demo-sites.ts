@@ -2,7 +2,7 @@
 
 import { request } from 'node:https'
 import type { MeshClient } from '#clients/api-client/mesh-client.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { responseTo } from '#platform/runtime/http-request.ts'
 import { createWhoami, demoClientAddress } from './demo-service.ts'
 

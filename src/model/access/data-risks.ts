@@ -1,9 +1,9 @@
 // The risks of the kind `data`: changes that would part a service from its data.
 import type { ChangeRisk } from './risk.ts'
-import type { ServiceSpec } from '../docker.ts'
+import { namespaceLabel, type ServiceSpec } from '../docker.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
-import { namespaceLabel, serviceByName, type ServiceView } from '../service.ts'
+import { serviceByName, type ServiceView } from '../service.ts'
 import { effectiveSpecOf, mountAt } from '../anonymous-volumes.ts'
 import { howToAllowReplicas } from '../volumes/mount-hints.ts'
 import { classifyMounts, writesData } from '../volumes/mounts.ts'

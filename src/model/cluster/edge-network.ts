@@ -1,7 +1,8 @@
 // Which overlay network the edge dials a service's tasks from.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
-import { namespaceLabel, servingById, type ServiceView } from '../service.ts'
+import { namespaceLabel } from '../docker.ts'
+import { servingById, type ServiceView } from '../service.ts'
 import { edgeSettingsOf } from './edge.ts'
 
 /** Whether `edgeNetworkOf` reads a label. The node of a task needs it, edge node or not. */

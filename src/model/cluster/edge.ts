@@ -20,14 +20,13 @@ import { isTraefikLabel, readTraefikLabels } from '../edge/read/traefik/labels.t
 import { parseGoBool } from '../edge/read/traefik/options.ts'
 import { upstreamKey } from '../edge/resolve/upstreams.ts'
 import { getBody, memoize, newObject, toJson, typedBody } from '../catalog-object.ts'
-import type { RoutePort } from '../docker.ts'
+import { namespaceLabel, type RoutePort } from '../docker.ts'
 import { jsonEqual } from '../json-equal.ts'
 import { besideGuards, declareSites } from '../labels/route-declarations.ts'
 import { readLabel } from '../labels/service-labels.ts'
 import {
   deployLabel,
   imageLabel,
-  namespaceLabel,
   portClaim,
   serviceView,
   servingById,

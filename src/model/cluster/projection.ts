@@ -15,10 +15,10 @@ import { siteOf } from './sites.ts'
 import { nodeById, nodeView } from '../node.ts'
 import { dataView, shippedPathLabel } from '../secrets/data-object.ts'
 import { referencesOf } from '../secrets/data-reference.ts'
+import { namespaceLabel } from '../docker.ts'
 import {
   acceptedWritersLabel,
   imageKeysOf,
-  namespaceLabel,
   networksOfVersions,
   serviceView,
   servingOf,

@@ -1,6 +1,6 @@
 // Words the hints about a service's mounts. Each has the whole text to paste.
 import { cleanPath } from '../formats/posix-path.ts'
-import { namespaceLabel } from '../service.ts'
+import { namespaceLabel } from '../docker.ts'
 
 type ServiceLabels = Readonly<Record<string, string>>
 

@@ -6,7 +6,7 @@ import {
   type SwarmServiceObservation,
 } from '#model/cluster/swarm-import.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import type { ObservedParts } from './node-parts.ts'
 
 /** Lists the Swarm's services that run or are on their way. Undefined unless the engine manages a Swarm. */

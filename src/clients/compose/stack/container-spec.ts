@@ -1,7 +1,7 @@
 // Converts a service to the ContainerSpec that `docker stack deploy` sends. Lists have the same order
 // as there, because another order would replace the tasks when a user changes from one CLI to the other.
 import type { ContainerSpec, FileTarget, Healthcheck, Mount } from '#model/container-spec.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { entryOf, positionOf } from '../schema/shape.ts'

@@ -1,8 +1,8 @@
 // Decides what a deployment changes, from a stack and the state of the cluster.
-import type { IpamConfig, KeptPath, ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type IpamConfig, type KeptPath, type ServiceSpec } from '#model/docker.ts'
 import type { DataKind } from '#model/secrets/data-object.ts'
 import { mapReferences } from '#model/secrets/data-reference.ts'
-import { namespaceLabel, withReplicas } from '#model/service.ts'
+import { withReplicas } from '#model/service.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'

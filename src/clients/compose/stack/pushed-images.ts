@@ -1,13 +1,12 @@
 // Which pushed image a deploy uses. The whole cluster shares an image's name, so its newest push may be
 // the build of another stack, such as staging. A deploy that builds nothing must not ship that code.
-import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { abbreviateImage, normalizeImage, taggedNameOf } from '#model/formats/image-reference.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import { pushedImageNotice } from '#model/images/image.ts'
 import { findListedImage } from '#model/images/report.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { ApiImage } from '#model/responses/images.ts'
-import { namespaceLabel } from '#model/service.ts'
 import { buildRemedy } from '../schema/build.ts'
 import { isWritten, positionOf } from '../schema/shape.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'

@@ -1,10 +1,9 @@
 // Traefik reads a Compose project's labels from its containers, and the edge reads a stack's from its
 // services. This file gives a service the labels and the port that Traefik's Docker provider would use.
 import { declaresRoutes } from '#model/cluster/edge.ts'
-import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import type { Declarations } from '#model/edge/declarations.ts'
 import { isTraefikLabel, readTraefikLabels } from '#model/edge/read/traefik/labels.ts'
-import { namespaceLabel } from '#model/service.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { positionOf } from '../schema/shape.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'

@@ -3,7 +3,7 @@
 import { lastBackupOf } from '#model/backup/repository.ts'
 import { humanDuration } from '#model/formats/units.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { CommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 import { offerDataRollback, readRestorePoint } from '../../api-client/restore-point.ts'

@@ -1,4 +1,5 @@
 // Finds the service that a command names.
+import { namespaceLabel } from '#model/docker.ts'
 import { similarServicesHint } from '#model/formats/did-you-mean.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
@@ -28,8 +29,6 @@ export async function noSuchService(
   name: string,
   noun = 'service',
 ): Promise<CommandError> {
-  // That module brings the tables of all labels, which only this error needs.
-  const { namespaceLabel } = await import('#model/service.ts')
   const services = await client.services().catch(() => [])
   const names = services.map(({ Spec }) => Spec.Name)
   const isStack = services.some(({ Spec }) => Spec.Labels?.[namespaceLabel] === name)

@@ -8,7 +8,7 @@ import { shortId } from '../output/format.ts'
 import { nodeName, type Session } from '../session/session.ts'
 import { noSuchService } from './find-service.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 
 /** The flags that `service logs` and `stack logs` share, as `withLogFlags` declares them. */
 export interface LogSelection extends TimeRange {

@@ -1,5 +1,5 @@
 // Lets the name of a stack stand for its services.
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import {
   describePlan,
   planDeployment,

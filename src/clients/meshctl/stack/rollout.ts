@@ -1,10 +1,9 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
 import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
 import { isOlderRelease } from '#mesh/base/version-skew.ts'
-import { taskStates } from '#model/docker.ts'
+import { namespaceLabel, taskStates } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
 import { stepsOrderedByLeader } from '../../compose/stack/early-stops.ts'
 import type { ServiceStep } from '../../compose/stack/plan.ts'
 import type { ServiceDependency } from '../../compose/stack/stack.ts'

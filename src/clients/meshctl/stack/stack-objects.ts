@@ -1,6 +1,6 @@
 // What a deploy reads and writes before its rollout: services, networks, secrets and configs.
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import type { DeployedData, StackPlan } from '../../compose/stack/plan.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'

@@ -1,5 +1,5 @@
 // Finds the services that cannot be on different sides. It is pure.
-import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import { noDeclarations, type Declarations } from '#model/edge/declarations.ts'
 import { splitReference } from '#model/edge/read/reference.ts'
@@ -8,7 +8,6 @@ import { isBuiltInEntryPoint, type EdgeSettings } from '#model/edge/settings.ts'
 import { hostMatchersOf } from '#model/edge/tls-requirement.ts'
 import { dynamicFileOf } from '#model/edge/read/traefik/dynamic-file.ts'
 import { readTraefikLabels } from '#model/edge/read/traefik/labels.ts'
-import { namespaceLabel } from '#model/service.ts'
 import { attachmentsOf, networksOf } from './swarm.ts'
 import { localDataOf } from './volumes.ts'
 

@@ -1,9 +1,8 @@
 // The label with which the import marks a service of the Swarm. It is written together with the change
 // that it describes, so an interrupted command finds all that it needs in the Swarm.
 import { markLabel, movedStackSuffix } from '#model/cluster/swarm-import.ts'
-import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
 import { betweenRuns } from './cronjob.ts'
 
 /**

@@ -1,7 +1,7 @@
 // What a node checks in the named volumes of a new container.
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Mount } from '#model/container-spec.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { optionsKeyOf, otherOptionsRemedy, wantedDriverOf } from '#model/volumes/options.ts'
 import type { EngineVolumes } from '../engine-volumes.ts'
 

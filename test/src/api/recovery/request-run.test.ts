@@ -8,7 +8,7 @@ import {
 } from '#model/backup/repository.ts'
 import { newObject, putChange } from '#model/catalog-object.ts'
 import { nodeById } from '#model/node.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { startCluster } from './backed-up-cluster.ts'

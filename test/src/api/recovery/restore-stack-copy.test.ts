@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { nameForPath, projectPathLabel } from '#model/anonymous-volumes.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { nameInCopy } from '#model/volumes/stack-copy.ts'
 import { stackRestoreState } from '#model/volumes/stack-restore.ts'
 import { completeTransfer, failTransfer } from '#model/volumes/transfer-groups.ts'

@@ -1,7 +1,7 @@
 // The three rules of docs/operate/cluster.md for names and for consent, over the table of all commands.
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { productRoot } from '#platform/runtime/paths.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'

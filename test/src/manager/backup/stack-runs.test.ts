@@ -8,7 +8,7 @@ import { completenessOn } from '#model/backup/complete-runs.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
 import { getBody } from '#model/catalog-object.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import type { VolumeRecord } from '#model/observed.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { HomeCluster, volumeMount } from './home-cluster.ts'
 

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { withDeployNotes } from '#model/deploy-notes.ts'
-import type { ServiceSpec } from '#model/docker.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { transfersOf } from '#model/volumes/transfer-groups.ts'
 import { HomeCluster, statefulSpec, volumeMount, type StatefulOptions } from './home-cluster.ts'
 

@@ -4,10 +4,10 @@ import { beginForDeploy } from '#api/services/begin-restore-point.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import { beginRollback, chooseRestorePoint } from '#model/data-rollback.ts'
 import { withDeployNumber } from '#model/deploy-mark.ts'
-import type { DeployTerms, ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type DeployTerms, type ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
-import { namespaceLabel, servicesOf } from '#model/service.ts'
+import { servicesOf } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import {
   homesOf,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { maxStopDelayMs } from '#manager/orchestrator/stop-order.ts'
 import { dependsOnLabel } from '#model/dependencies.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import {
   HomeCluster,

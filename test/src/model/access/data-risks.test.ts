@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Mount } from '#model/container-spec.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { findDataRisks } from '#model/access/data-risks.ts'
 import { optionsKeyOf } from '#model/volumes/options.ts'
 import { requireVolumeOptions } from '#node/containers/docker/volume-options.ts'

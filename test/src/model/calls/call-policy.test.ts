@@ -6,7 +6,8 @@ import { RestrictedServices } from '#model/calls/enforcement.ts'
 import { callersLabelWarnings } from '#model/calls/guard-warnings.ts'
 import { renderWarnings } from '#model/warnings.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
-import { namespaceLabel, serviceByName, servicesOf } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
+import { serviceByName, servicesOf } from '#model/service.ts'
 import { FakeCluster, idOf } from '#test/support/fakes/fake-cluster.ts'
 
 const network = idOf('networkback')

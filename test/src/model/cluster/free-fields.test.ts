@@ -4,11 +4,11 @@ import { test } from 'node:test'
 import * as z from 'zod'
 import { serviceSpecSchema } from '#api/services/service-schema.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
-import type { ServiceSpec } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { changedFixedFields, withFreeFields } from '#model/cluster/free-fields.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { labelTable } from '#model/labels/mesh-labels.ts'
-import { deployLabel, imageLabel, namespaceLabel } from '#model/service.ts'
+import { deployLabel, imageLabel } from '#model/service.ts'
 
 const specWith = (container: Partial<ContainerSpec>, rest: object = {}): ServiceSpec => ({
   Name: 'shop_web',

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findAmbiguousNames } from '#model/diagnosis/ambiguous-names.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 test('a short name is reported if a service uses it, and only other stacks have it', () => {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { imageVolumeWarnings } from '#clients/meshctl/rollout/image-volume-warnings.ts'
 import type { ApiService, ApiTask } from '#model/responses/objects.ts'
-import { namespaceLabel } from '#model/service.ts'
+import { namespaceLabel } from '#model/docker.ts'
 
 const taskOf = (Index: number, ImageVolumes: string[], hasRun = true): ApiTask =>
   ({
