@@ -7,10 +7,12 @@ import type { VolumeRecord } from '#model/observed.ts'
 import { dataFolder, maxListedFolders, setAsideAtMs } from '#model/volumes/folders.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
-import { listing, runCopyProgram } from '../copy/programs.ts'
+import { runCopyProgram } from '../copy/programs.ts'
 import type { VolumePaths } from './volume-files.ts'
 
 const maxCachedTimes = 10_000
+/** Most folders of one `find`, so that its job stays small enough for a launcher. */
+const maxRoots = 250
 /** The latest time that a record may have, in the year 2286. A task can give a file any time. */
 const maxTimeMs = 9_999_999_999_999
 
@@ -42,6 +44,22 @@ export function markForDating(
   return record.hasData && isCopy && !isLive ? { ...record, writtenAtMs: {} } : record
 }
 
+/** A volume whose copies are dated. */
+interface DatedVolume {
+  readonly paths: VolumePaths
+  readonly record: VolumeRecord
+}
+
+/** Lists the copies of a volume that get a time, each as the name of its folder and its path. */
+function copiesOf({ paths, record }: DatedVolume): (readonly [string, string])[] {
+  const { folders = [], device = '', writtenAtMs } = record
+  const setAside = folders.map((folder) => [folder, join(paths.directory, folder)] as const)
+  if (!writtenAtMs) return setAside
+
+  const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
+  return [...setAside, [dataFolder, isDirectory ? device : paths.data]]
+}
+
 /**
  * Dates copies by the latest modification time in them. The time in a folder's name is no measure,
  * because a former home may set its copy aside days after it was last used.
@@ -54,50 +72,63 @@ export class CopyTimes {
   readonly #known = new QuickLRU<string, number>({ maxSize: maxCachedTimes })
 
   /**
-   * Returns the time of the last write to each copy of a volume, by folder name, as a record's
+   * Returns for each volume the time of the last write to each copy, by folder name, as a record's
    * `writtenAtMs`. Folders that cannot be read are left out.
    */
   async measure(
-    paths: VolumePaths,
-    { folders = [], device = '', writtenAtMs }: VolumeRecord,
+    volumes: readonly DatedVolume[],
     signal: AbortSignal,
-  ): Promise<Record<string, number>> {
-    const times: Record<string, number> = {}
-    for (const folder of folders) {
-      const path = join(paths.directory, folder)
-      const atMs = this.#known.get(path) ?? (await lastWriteMs(path, signal))
-      if (atMs === null) continue
-      this.#known.set(path, atMs)
-      times[folder] = atMs
+  ): Promise<Record<string, number>[]> {
+    const copies = volumes.map(copiesOf)
+    const unknown = copies.flat().flatMap(([, path]) => (this.#known.has(path) ? [] : path))
+    const found = new Map<string, number>()
+    for (let at = 0; at < unknown.length; at += maxRoots) {
+      const times = await readLastWrites(unknown.slice(at, at + maxRoots), signal)
+      for (const [path, atMs] of times) found.set(path, atMs)
     }
-    const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
-    const atMs = writtenAtMs ? await lastWriteMs(isDirectory ? device : paths.data, signal) : null
-    return atMs === null ? times : { ...times, [dataFolder]: atMs }
+
+    return copies.map((ofVolume) => {
+      const times: Record<string, number> = {}
+      for (const [folder, path] of ofVolume) {
+        const atMs = found.get(path) ?? this.#known.get(path)
+        if (atMs === undefined) continue
+        if (folder !== dataFolder) this.#known.set(path, atMs)
+        times[folder] = atMs
+      }
+      return times
+    })
   }
 }
 
 /**
- * Returns the latest modification time in a tree, or null if it cannot be read. It asks find, because
+ * Returns the latest modification time in each tree that can be read. It asks find, because
  * `du --time` of Rust's coreutils before 0.10 dates only the top folder (uutils/coreutils#13267).
  */
-async function lastWriteMs(path: string, signal: AbortSignal): Promise<number | null> {
-  let latestMs = -1
+async function readLastWrites(
+  roots: readonly string[],
+  signal: AbortSignal,
+): Promise<(readonly [string, number])[]> {
+  const latestMs = new Map<string, number>()
   let partialLine = ''
   const onOutput = (text: string): void => {
-    const lines = (partialLine + text).split('\n')
+    const lines = (partialLine + text).split('\0')
     partialLine = lines.pop() ?? ''
-    for (const seconds of lines) {
-      const atMs = Math.round(Number.parseFloat(seconds) * 1000)
-      if (atMs > latestMs) latestMs = atMs
+    for (const line of lines) {
+      const root = line.slice(line.indexOf(' ') + 1)
+      const atMs = Math.round(Number.parseFloat(line) * 1000)
+      if (atMs > (latestMs.get(root) ?? -1)) latestMs.set(root, atMs)
     }
   }
 
-  const args = ['-H', path, '-xdev', '-printf', String.raw`%T@\n`]
+  const args = ['-H', ...roots, '-xdev', '-printf', String.raw`%T@ %H\0`]
+  const job = { access: 'list', read: roots } as const
   try {
     // It exits with 1 if a file disappears meanwhile.
-    await runCopyProgram('find', args, { signal, job: listing(path), onOutput, allowedCodes: [1] })
+    await runCopyProgram('find', args, { signal, job, onOutput, allowedCodes: [1] })
   } catch {
-    return null
+    return []
   }
-  return latestMs >= 0 && latestMs <= maxTimeMs ? latestMs : null
+  return [...latestMs]
+    .filter(([, atMs]) => atMs <= maxTimeMs)
+    .map(([root, atMs]) => [String(Buffer.from(root, 'latin1')), atMs])
 }

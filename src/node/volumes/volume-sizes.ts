@@ -25,12 +25,11 @@ export interface VolumeSizesDeps {
   ) => Promise<readonly (number | null)[]>
   /** Returns the used bytes of the file system that has the volume, or null. It may reject. */
   readonly measureFileSystem: (name: string, record: VolumeRecord) => Promise<number | null>
-  /** Returns the time of the last write to each copy of a volume, by folder name. It may reject. */
+  /** Returns for each volume the time of the last write to each copy, by folder name. It may reject. */
   readonly dateCopies: (
-    name: string,
-    record: VolumeRecord,
+    volumes: readonly NamedRecord[],
     signal: AbortSignal,
-  ) => Promise<Record<string, number>>
+  ) => Promise<readonly Record<string, number>[]>
   /** Publishes a record, or withdraws it (null). Returns why it was refused, or null. */
   readonly publish: (key: RecordKey, value: Json | null) => string | null
   /** The size of a volume has changed, so the rest of its record may be out of date. */
@@ -49,6 +48,13 @@ interface Measured {
   intervalMs: number
   /** The last measurement: when it began, and how full the file system was. */
   last?: { readonly atMs: number; readonly usedBytes: number }
+}
+
+/** What one measurement of a volume has found, and its share of the time. */
+interface Measurement {
+  readonly bytes: number | null
+  readonly times: Readonly<Record<string, number>>
+  readonly tookMs: number
 }
 
 const keyPrefix = 'volume/'
@@ -208,7 +214,7 @@ export class VolumeSizes {
   }
 
   async #measure(batch: readonly [RecordKey, Measured][]): Promise<void> {
-    const { measure, clock } = this.#deps
+    const { measure, dateCopies, clock } = this.#deps
     const due = []
     for (const [key, volume] of batch) {
       const name = key.slice(keyPrefix.length)
@@ -219,27 +225,17 @@ export class VolumeSizes {
 
     const startedMs = clock.monotonicMs()
     const sizes = await measure(due, this.#closed.signal).catch(() => [])
+    const times = await dateCopies(due, this.#closed.signal).catch(() => [])
     const tookMs = (clock.monotonicMs() - startedMs) / due.length
     for (const [at, { key, volume }] of due.entries()) {
-      await this.#update(key, volume, sizes[at] ?? null, tookMs)
+      this.#update(key, volume, { bytes: sizes[at] ?? null, times: times[at] ?? {}, tookMs })
     }
   }
 
-  /** Dates the copies of a volume that has been measured, publishes what is new, and sets its next time. */
-  async #update(
-    key: RecordKey,
-    volume: Measured,
-    bytes: number | null,
-    tookMs: number,
-  ): Promise<void> {
-    const { dateCopies, clock } = this.#deps
-    const { signal } = this.#closed
-    const name = key.slice(keyPrefix.length)
+  /** Publishes what a measurement has found anew, and sets the volume's next time. */
+  #update(key: RecordKey, volume: Measured, { bytes, times, tookMs }: Measurement): void {
     // Three digits are enough to read, and spare the gossip a record for every write.
     const sizeBytes = bytes === null || bytes < 2 ** 20 ? bytes : roundToThreeDigits(bytes)
-    const startedMs = clock.monotonicMs() - tookMs
-    const times = await dateCopies(name, volume.record, signal).catch(() => ({}))
-    const endedMs = clock.monotonicMs()
 
     const isRedated = !jsonEqual(times, volume.writtenAtMs ?? {})
     if (isRedated) volume.writtenAtMs = times
@@ -249,14 +245,12 @@ export class VolumeSizes {
       ? minIntervalMs
       : Math.min(2 * volume.intervalMs, maxIdleIntervalMs)
     const isLibrary = isOfFolder(key) && (sizeBytes ?? 0) > maxUnaskedBytes
-    const restMs = isLibrary
-      ? maxRestMs
-      : Math.min((endedMs - startedMs - startupMs) * restFactor, maxRestMs)
-    volume.dueMs = endedMs + Math.max(volume.intervalMs, restMs)
+    const restMs = isLibrary ? maxRestMs : Math.min((tookMs - startupMs) * restFactor, maxRestMs)
+    volume.dueMs = this.#deps.clock.monotonicMs() + Math.max(volume.intervalMs, restMs)
 
-    if (!hasChanged || signal.aborted || this.#volumes.get(key) !== volume) return
+    if (!hasChanged || this.#closed.signal.aborted || this.#volumes.get(key) !== volume) return
     this.#send(key, volume)
-    this.#deps.onChange(name)
+    this.#deps.onChange(key.slice(keyPrefix.length))
   }
 }
 
@@ -278,8 +272,11 @@ export function diskMeasures(
     measure: async (volumes, signal) => measureVolumes(await dataRoot(), volumes, signal),
     measureFileSystem: async (name, record) =>
       (await measureDisk(folderOf(await dataRoot(), name, record)))?.space.used ?? null,
-    dateCopies: async (name, record, signal) =>
-      times.measure(volumePaths(await dataRoot(), name), record, signal),
+    async dateCopies(volumes, signal) {
+      const root = await dataRoot()
+      const dated = volumes.map(({ name, record }) => ({ paths: volumePaths(root, name), record }))
+      return times.measure(dated, signal)
+    },
   }
 }
 

@@ -7,7 +7,7 @@ import { CopyTimes, listSetAside } from '#node/volumes/copy-times.ts'
 import { volumePaths } from '#node/volumes/volume-files.ts'
 
 test('a copy has the time of its last write, and the live one has none', async () => {
-  using root = mkdtempDisposableSync(join(tmpdir(), 'copies-'))
+  using root = mkdtempDisposableSync(join(tmpdir(), 'cöpies '))
   const paths = volumePaths(root.path, 'data')
   const old = 'old-2024-01-01T000000.000Z'
   const replaced = 'replaced-1800000000000'
@@ -22,7 +22,10 @@ test('a copy has the time of its last write, and the live one has none', async (
   assert.deepEqual(record.folders, [replaced, old])
   const { signal } = new AbortController()
   const times = { [old]: 1_000_000, [replaced]: 1_001_000 }
-  assert.deepEqual(await new CopyTimes().measure(paths, record, signal), times)
-  const stray = await new CopyTimes().measure(paths, { ...record, writtenAtMs: {} }, signal)
-  assert.deepEqual(stray, { ...times, _data: 1_002_000 })
+  assert.deepEqual(await new CopyTimes().measure([{ paths, record }], signal), [times])
+
+  const stray = { ...record, writtenAtMs: {} }
+  const gone = { paths: volumePaths(root.path, 'gone'), record: stray }
+  const both = await new CopyTimes().measure([gone, { paths, record: stray }], signal)
+  assert.deepEqual(both, [{}, { ...times, _data: 1_002_000 }])
 })

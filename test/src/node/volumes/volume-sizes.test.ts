@@ -23,7 +23,7 @@ function start(bytes: Record<string, number>) {
     },
     onChange: () => {},
     measureFileSystem: () => Promise.resolve(Object.values(bytes).reduce((sum, it) => sum + it)),
-    dateCopies: async () => ({}),
+    dateCopies: async () => [],
     async measure(volumes) {
       const names = volumes.map(({ name }) => name)
       measured.push(names.join())
