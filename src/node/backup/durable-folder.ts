@@ -6,6 +6,7 @@ import { basename, dirname, join } from 'node:path'
 import { Writable, type Readable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import { SerialQueue } from '#mesh/base/fifo.ts'
+import { ifExists } from '#mesh/storage/fs-disk.ts'
 
 /** The folder of one repository. A path is relative to it, and a failure is thrown. */
 export interface DurableFolder {
@@ -27,9 +28,9 @@ export interface DurableFolder {
 export interface LocalFiles {
   /** Creates a file with its folders, and fails unless `body` has `bytes`. */
   write(path: string, body: Readable, bytes: number): Promise<void>
-  /** Opens a regular file of the folder's owner. */
-  open(path: string): Promise<StoredFile>
-  /** Lists the files of a folder whose names are ids. It fails if there are very many, or subfolders. */
+  /** Opens a regular file of the folder's owner. Null if it is missing. */
+  open(path: string): Promise<StoredFile | null>
+  /** Lists the files whose names are ids, in a folder that may be missing. It fails if there are very many, or subfolders. */
   list(folder: string): Promise<ListedFile[]>
   /** Deletes a file, and fails if that is missing. */
   unlink(path: string): Promise<void>
@@ -106,7 +107,7 @@ export function localFolder(root: string): DurableFolder {
     remove: (path) => rm(join(root, path), { force: true }),
     local: {
       write: (...args) => writeAsOwner(root, ...args),
-      open: (path) => openAsOwner(root, path),
+      open: (path) => ifExists(openAsOwner(root, path)),
       list: (folder) => listFiles(root, folder),
       async unlink(path) {
         await using scope = new AsyncDisposableStack()
@@ -139,7 +140,9 @@ const maxListedEntries = 5000
 
 async function listFiles(root: string, path: string): Promise<ListedFile[]> {
   await using scope = new AsyncDisposableStack()
-  const folder = await openFolder(root, path, scope)
+  const folder = await ifExists(openFolder(root, path, scope))
+  if (folder === null) return []
+
   const files: ListedFile[] = []
   let count = 0
   for await (const { name } of await opendir(pathIn(folder, '.'))) {

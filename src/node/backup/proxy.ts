@@ -133,7 +133,7 @@ async function admit(
   const upstream = scope.use(await openUpstream(run !== undefined, limit.signal))
   // restic would report only a status, so the reason why a target is unusable is found here.
   const locks = await checkTarget(upstream, repository, 'locks', limit.signal)
-  if (run && (locks.size > 0 || (await upstream.statusOf('HEAD', '/config')) !== 200)) {
+  if (run && (locks.size > 0 || (await upstream.has('config')) !== true)) {
     await runRestic('prepare')
   }
 
@@ -257,7 +257,7 @@ class ProxySession {
     if ((await existing).has(wanted.name)) return false
     // Another party may have added a lock since the listing, and the worker could then delete it as its own.
     if (wanted.type !== 'locks') return true
-    return (await this.#upstream.statusOf('HEAD', `/locks/${wanted.name}`)) === 404
+    return (await this.#upstream.has(`locks/${wanted.name}`)) === false
   }
 
   /** Removes the locks that the worker has left, because they would stop the pruning or a later backup. */

@@ -24,7 +24,7 @@ import {
 
 const batchBytes = 512 * 1024
 const filePattern = /^\/(?:config|(?:data|index|snapshots|locks|keys)\/[\da-f]{64})$/
-const addedPattern = /^\/(?:data|index|snapshots|locks)\//
+const addedPattern = /^\/(?:data|index|snapshots|locks|keys)\//
 const listingPattern = /^\/(?:data|index|snapshots|locks|keys)\/$/
 /** Matches the missing file for which restic asks first, to see whether its rclone has started. */
 const probePattern = /^\/file-\d+$/
@@ -166,7 +166,11 @@ async function serveLocally(
   }
   if (method !== 'GET' && method !== 'HEAD') return null
 
-  await using stored = await local.open(file).catch(() => null)
+  await using stored = await local.open(file).catch(() => undefined)
+  if (stored === null) {
+    respondEmpty(request, 404)
+    return 404
+  }
   const range = stored && rangeOf(rangeField, stored.bytes)
   return stored && range ? await sendFile(request, stored, range) : null
 }

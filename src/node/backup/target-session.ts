@@ -158,6 +158,15 @@ export class TargetSession implements AsyncDisposable {
     return this.#hasEnded ? 0 : responseStatus(this.request(method, path).resume())
   }
 
+  /** Whether the repository has a file outside `data`. Null if the target does not say. */
+  async has(path: string): Promise<boolean | null> {
+    await using stored = await this.folder?.local?.open(path).catch(() => undefined)
+    if (stored !== undefined) return stored !== null
+
+    const status = await this.statusOf('HEAD', `/${path}`)
+    return status === 200 || (status === 404 ? false : null)
+  }
+
   /**
    * Lists a folder, which may be missing. It reads the response in chunks, so that it never blocks for long.
    *

@@ -84,9 +84,12 @@ test('a store serves a backup without rclone, and leaves it the other requests a
   }
   const read = (path: string) => text(restic.request('GET', path))
   assert.equal(await restic.statusOf('GET', '/file-123'), 404)
+  assert.deepEqual([await restic.has('config'), await store.has('config')], [false, false])
+  assert.equal(await read('/locks/'), '[]')
   for (const type of ['locks', 'snapshots']) assert.equal(await post(`/${type}/${id}`, 'one'), 200)
   assert.equal(await post(`/snapshots/${id}`, 'other'), 502)
   assert.equal(await read(`/snapshots/${id}`), 'one')
+  assert.equal(await store.has(`snapshots/${id}`), true)
   assert.deepEqual(JSON.parse(await read('/snapshots/')), [{ name: id, size: 3 }])
   const head = await responseOf(restic.request('HEAD', `/locks/${id}`).resume())
   assert.equal(head['content-length'], '3')
