@@ -22,8 +22,14 @@ import {
 } from '#model/node-errors.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, missing, notFound, unavailable } from '../server/api-error.ts'
-import { doubtAbout, isRecovered, listOnTarget, type BackupListing } from './backup-listing.ts'
-import { listRuns, type CommandListings, type ListedRun, type RunMember } from './same-run.ts'
+import { doubtAbout, isRecovered, type BackupListing } from './backup-listing.ts'
+import {
+  listOnce,
+  listRuns,
+  type CommandListings,
+  type ListedRun,
+  type RunMember,
+} from './same-run.ts'
 
 /**
  * The volume whose backups are searched. `id` is null if the catalog has no such volume, as after
@@ -326,7 +332,7 @@ export async function chooseBackup(
   )
   const listings: Listing[] = []
   for (const repository of repositories) {
-    const listing = await listOnTarget(context, view, repository)
+    const listing = await listOnce(context, view, repository, query.together)
     listings.push({ ...listing, runs: await listRuns(context, view, listing, query.together) })
   }
   const matches = (it: Backup): boolean => matchesAt(it, At) && (!isDump || it.IsDump === true)

@@ -49,6 +49,18 @@ export function listingsOfCommand(command: string | null): CommandListings {
 
 const idOf = ({ Target, Name }: BackupRepository): string => repositoryId(Target, Name)
 
+/** Asks the target for a repository's backups, unless it has answered this command since the repository last changed. */
+export async function listOnce(
+  context: ApiContext,
+  view: ClusterView,
+  repository: BackupRepository,
+  known: CommandListings | undefined,
+): Promise<BackupListing> {
+  const earlier = known?.get(idOf(repository))
+  if (earlier?.repository === repository && earlier.errors.size === 0) return earlier
+  return listOnTarget(context, view, repository)
+}
+
 /** Returns the listing that the catalog alone gives. */
 const unasked = (repository: BackupRepository): BackupListing => ({
   repository,

@@ -167,5 +167,5 @@ test('the failovers of one command share what the target has shown', async (t) =
   const targets: FakeTargets = cluster.targets
   const { mock } = t.mock.method(targets, 'get')
   await restoreNode(cluster)
-  assert.equal(mock.callCount(), 3)
+  assert.equal(mock.callCount(), 2)
 })
