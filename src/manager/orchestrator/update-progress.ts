@@ -186,7 +186,8 @@ export const awaitsFirstAnswer = (task: TaskView, service: ServiceView): boolean
  */
 export function awaitsFirstAttempt(tasks: readonly TaskView[], service: ServiceView): boolean {
   const [newest] = newestFirst(tasks)
-  if (newest === undefined) return false
+  // After a rollback, the newest task may be the failed one, which never held the slot.
+  if (newest === undefined || service.updateStatus?.State === 'rollback_completed') return false
   if (awaitsFirstAnswer(newest, service)) return true
   if (isUpdating(service) && isCreatedByUpdate(newest, service) && wasInterrupted(newest)) {
     return true

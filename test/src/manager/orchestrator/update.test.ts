@@ -227,6 +227,23 @@ test('a rollback that fails pauses and is never rolled back', () => {
   assert.match(message(cluster), /^rollback paused due to failure or early termination of task/)
 })
 
+test('a rolled-back update stays so when the task that it left running ends', () => {
+  const cluster = running(1, { Order: 'start-first', FailureAction: 'rollback' })
+  const [old = assert.fail()] = cluster.running
+  cluster.failingImages.add('v2')
+  cluster.setImage('web', 'v2')
+  finish(cluster)
+  assert.deepEqual([state(cluster), cluster.running], ['rollback_completed', [old]])
+
+  cluster.setMember(['n1', 'n2', 'n3'].find((it) => idOf(it) === old.node) ?? '', 'dead')
+  for (let step = 0; step < 3; step++) {
+    cluster.converge()
+    assert.equal(state(cluster), 'rollback_completed')
+    cluster.advance(15_000)
+  }
+  assert.notEqual(cluster.runnable[0]?.node, old.node)
+})
+
 test('the failure action continue completes the update despite failures', () => {
   const cluster = running(3, { FailureAction: 'continue' })
   cluster.failingImages.add('v2')
