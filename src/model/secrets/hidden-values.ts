@@ -2,6 +2,7 @@
 // labels and the options of drivers, so a reader gets the names of these, and not their values.
 import { isJsonObject } from '#mesh/base/json.ts'
 import { hiddenValue, shownLabelValue } from '../labels/shown-labels.ts'
+import { hideQuotedSpec } from './engine-errors.ts'
 
 /** Returns what is shown of a field, or undefined if the value has a shape that holds no password. */
 type FieldRule = (value: unknown) => unknown
@@ -20,7 +21,12 @@ const ofMap =
         )
       : undefined
 
-const hideText: FieldRule = (value) => (typeof value === 'string' ? hiddenValue : undefined)
+const ofText =
+  (hide: (text: string) => string): FieldRule =>
+  (value) =>
+    typeof value === 'string' ? hide(value) : undefined
+
+const hideText = ofText(() => hiddenValue)
 const hideWords = ofList((words) => (words.length === 0 ? [] : [hiddenValue]))
 const hideCommand: FieldRule = (value) => hideText(value) ?? hideWords(value)
 const hideLabels = ofMap(shownLabelValue)
@@ -43,6 +49,9 @@ const rules = new Map<string, FieldRule>(
     Cmd: hideCommand,
     Entrypoint: hideCommand,
     OnBuild: hideCommand,
+    // A container's program has the arguments too if its command was one word.
+    Path: ofText((path) => path.replace(/\s.*/s, ` ${hiddenValue}`)),
+    Error: ofText(hideQuotedSpec),
     // The first word of a health check is its kind, such as `CMD`.
     Test: ofList((words) => (words.length > 1 ? [words[0] ?? '', hiddenValue] : [...words])),
     // What a health check has printed.

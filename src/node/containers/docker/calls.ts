@@ -5,6 +5,7 @@ import type { Clock } from '#mesh/base/clock.ts'
 import { asData, MeshError, type Fault } from '#mesh/base/mesh-error.ts'
 import { advise, hostRemedies } from '#model/remedies.ts'
 import { toNodeError } from '#model/node-errors.ts'
+import { hideQuotedSpec } from '#model/secrets/engine-errors.ts'
 import { deadline, untilAborted } from '#platform/runtime/deadline.ts'
 import { engineFault, isEngineFault } from '../engine-fault.ts'
 
@@ -132,7 +133,10 @@ export function toEngineFault(error: unknown): Error {
   }
   const reason = asData(messageIn(json) ?? error.message.replace(modemPrefix, '').trim())
   if (statusCode === 404) return engineFault('engine/no-such-container', reason, error)
-  return new MeshError({ code: 'engine/refused', ...explainRefusal(reason) }, { cause: error })
+  return new MeshError(
+    { code: 'engine/refused', ...explainRefusal(hideQuotedSpec(reason)) },
+    { cause: error },
+  )
 }
 
 /** Adds the cause and a hint if iptables chains are missing. The engine creates them only when it starts. */
