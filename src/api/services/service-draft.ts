@@ -66,7 +66,7 @@ import { asRestart, isUnproven } from './rollback-target.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 import { withMarkedTarget } from '#model/deploy-mark.ts'
 import { isWriteBack } from '#model/write-back.ts'
-import { readsSecret } from '#model/secrets/secret-variables.ts'
+import { findSecretInCommand, readsSecret } from '#model/secrets/secret-variables.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
 export interface ServiceDraft {
@@ -374,6 +374,14 @@ function checkCanaryKeepsLabel({ Spec: { Name, Labels }, Stable }: Service): voi
 function checkSecretVariables({ TaskTemplate }: ServiceSpec, { catalog }: ClusterView): void {
   const { Env = [] } = TaskTemplate.ContainerSpec
   if (Env.some(readsSecret)) requireVersion(catalog, 'a secret in a variable', { version: '1.4' })
+
+  const secret = findSecretInCommand(TaskTemplate.ContainerSpec)
+  if (secret === undefined) return
+  throw badRequest(
+    `a command cannot read the secret ${secret}`,
+    'the program would get the template as its text',
+    'put the template into a variable, and pass that with `sh -c`',
+  )
 }
 
 function checkPlacement({ TaskTemplate: { Placement: placement } }: ServiceSpec): void {

@@ -1,5 +1,5 @@
 // Variables that read a secret, as in `DB_PASSWORD={{secret "db-password"}}`. The spec holds only the template.
-import type { ContainerSettings, SecretReference } from '../container-spec.ts'
+import type { ContainerSettings, ContainerSpec, SecretReference } from '../container-spec.ts'
 import { sampleSecret, validateTemplate, validateTemplates } from '../container-template.ts'
 import { TemplateError } from '../formats/go-template.ts'
 import { targetPath } from './data-reference.ts'
@@ -31,3 +31,14 @@ export const checkedSecretOf = (spec: SecretUser): typeof sampleSecret => ({
     )
   },
 })
+
+/** Finds a listed secret whose template stands in a command. The program would take that text for the password. */
+export function findSecretInCommand(spec: ContainerSpec): string | undefined {
+  const { Command = [], Args = [], Healthcheck } = spec
+  const words = [...Command, ...Args, ...(Healthcheck?.Test ?? [])]
+  return words
+    .flatMap((word) =>
+      Array.from(word.matchAll(/\{\{ *secret +"([^"]+)" *\}\}/g), ([, it = '']) => it),
+    )
+    .find((target) => findSecret(spec, target) !== undefined)
+}
