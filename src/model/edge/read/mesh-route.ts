@@ -45,7 +45,8 @@ export function parseMeshRoutes(value: string): MeshRoutesResult {
     const route = parseEntry(entry)
     if (route === null) {
       const problem = `${JSON.stringify(entry)} must be HOST[/PREFIX]:PORT, such as app.example.com:8080`
-      return { kind: 'malformed', problem }
+      const hint = /\P{ASCII}/u.test(entry) ? '; write an international name as xn--…' : ''
+      return { kind: 'malformed', problem: problem + hint }
     }
     if (routes.has(siteOf(route))) {
       return { kind: 'malformed', problem: `${siteOf(route)} is listed twice` }
