@@ -76,8 +76,8 @@ const collectionAfter = (usedMs: number, servesClients: boolean): string[] => {
   return collections
 }
 
-test('a thread that serves collects in steps while it has clients', () => {
+test('a thread that serves collects in steps, however few clients it has', () => {
   assert.deepEqual(collectionAfter(30, true), ['steps'])
-  assert.deepEqual(collectionAfter(2, true), ['pause'])
+  assert.deepEqual(collectionAfter(2, true), ['steps'])
   assert.deepEqual(collectionAfter(30, false), ['pause'])
 })
