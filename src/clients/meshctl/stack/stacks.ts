@@ -5,6 +5,7 @@ import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { dataKinds } from '#model/secrets/data-object.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
 import { checkChange } from '../access/check.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { showLogsOfAll, type LogSelection } from '../service/logs.ts'
@@ -109,7 +110,7 @@ async function removeStack(session: Session, stack: string, flags: WaitFlags): P
   const others = await listOtherObjects(session, stack)
   if (services.length + others.length === 0) throw noSuchStack(stack)
   await forEachItem(others, session, async ({ what, remove }) => {
-    await remove()
+    await remove().catch(nullIfNotFound)
     io.out(`removed ${what}\n`)
   })
 }
@@ -126,7 +127,7 @@ async function removeServices(
   services: readonly ApiService[],
 ): Promise<void> {
   const remove = async ({ ID, Spec }: ApiService): Promise<string> => {
-    await client.call('DELETE /services/{}', ID)
+    await client.call('DELETE /services/{}', ID).catch(nullIfNotFound)
     return Spec.Name
   }
 

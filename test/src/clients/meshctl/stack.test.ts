@@ -272,6 +272,20 @@ test('stack rm removes a secret that is rotated while the services go', async (t
   assert.deepEqual((await server.call('GET', '/secrets')).json, [])
 })
 
+test('stack rm goes on when someone else has just removed an object', async (t) => {
+  await using server = await startApi()
+  await deploy(server, 'services: {a: {image: i, secrets: [p]}}\nsecrets: {p: {content: one}}')
+  const call = Reflect.get(MeshClient.prototype, 'call') as (...args: unknown[]) => unknown
+  t.mock.method(MeshClient.prototype, 'call', async function (this: unknown, ...args: unknown[]) {
+    if (String(args[0]).startsWith('DELETE')) await call.apply(this, args)
+    return call.apply(this, args)
+  })
+
+  const { code, err } = await meshctl(server.socketPath, ['stack', 'rm', 's'])
+  assert.equal(code, 0, err)
+  assert.deepEqual((await server.call('GET', '/secrets')).json, [])
+})
+
 test('a deployment does not overwrite a secret that is not part of the stack', async () => {
   await using server = await startApi()
   await server.call('POST', '/secrets/create', { Name: 'shared', Data: btoa('one') })
