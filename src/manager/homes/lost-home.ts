@@ -1,9 +1,15 @@
 // Sums up what waits for a node that is down, for its alert and for the doctor.
 import { listOf } from '#model/formats/words.ts'
+import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { fallbacksOf } from '#model/volumes/advice.ts'
 import { listCopies } from '#model/volumes/copies.ts'
-import { failoverStateOf, servicesWaitingFor, type FailoverState } from '#model/volumes/failover.ts'
+import {
+  adviseOnLostHome,
+  failoverStateOf,
+  servicesWaitingFor,
+  type FailoverState,
+} from '#model/volumes/failover.ts'
 import { describeRunningMembers } from '#model/volumes/members.ts'
 import { volumesOf, type VolumeView } from '#model/volumes/volume.ts'
 import { findVolumeProblem } from './locate.ts'
@@ -16,8 +22,8 @@ interface LostHome {
 }
 
 /**
- * The states of volumes that wait, in the order in which they are named. The first volume gives the
- * remedy. `volume restore node/NAME` comes first, because it also names the remedies of the rest.
+ * The states of volumes that wait, in the order in which they are named. `possible` comes first, because
+ * its remedy, `volume restore node/NAME`, also names the remedies of the rest.
  */
 const waitingStates: readonly FailoverState[] = ['possible', 'manual', 'member']
 
@@ -27,16 +33,14 @@ export function describeLostHome(view: ClusterView, node: string): LostHome | nu
   const byState = Map.groupBy(onNode, (volume) => failoverStateOf(view, volume))
   const waiting = waitingStates
     .flatMap((state) => byState.get(state) ?? [])
-    .flatMap((volume) => {
-      const problem = findVolumeProblem(view, volume)
-      return problem?.kind === 'down' ? { volume, hint: problem.hint } : []
-    })
-  const [first] = waiting
-  if (first === undefined) return null
+    .filter((volume) => findVolumeProblem(view, volume)?.kind === 'down')
+  const [first, ...others] = waiting
+  const home = nodeById(view.catalog, node)
+  if (first === undefined || home === undefined) return null
 
-  const parts = new Set(waiting.map(({ volume }) => describeVolume(view, volume)))
-  const volumeIds = waiting.map(({ volume }) => volume.id)
-  return { volumeIds, what: [...parts].join('; '), hint: first.hint }
+  const parts = new Set(waiting.map((volume) => describeVolume(view, volume)))
+  const hint = adviseOnLostHome(view, first, home, others)
+  return { volumeIds: waiting.map(({ id }) => id), what: [...parts].join('; '), hint }
 }
 
 /** Says briefly who waits for a volume, because the detail of an alert has only 400 bytes. */

@@ -45,10 +45,16 @@ export function describeCopy({ Kind, Place, At, IsDump }: VolumeCopy): string {
 /**
  * Tells the operator what to do about a volume whose live copy is lost. Alerts, the doctor, listings,
  * the dashboard and errors all take that advice from here.
+ *
+ * @param lostTargets - The names of the targets whose backups count as lost.
  */
-export function adviseRestore(view: ClusterView, volume: VolumeView): string {
+export function adviseRestore(
+  view: ClusterView,
+  volume: VolumeView,
+  lostTargets: readonly string[] = [],
+): string {
   const service = findServiceWithPartner(view, volume)
-  if (service === undefined) return adviseNewestCopy(view, volume)
+  if (service === undefined) return adviseNewestCopy(view, volume, lostTargets)
 
   // A backup would bring old data into a live database, so only the member's latest data will do.
   const current = fallbacksOf(listCopies(view, volume)).find(({ Kind }) => Kind === 'current')
@@ -57,16 +63,23 @@ export function adviseRestore(view: ClusterView, volume: VolumeView): string {
 }
 
 /** Tells the operator how to restore the newest copy of a volume. */
-function adviseNewestCopy(view: ClusterView, volume: VolumeView): string {
+function adviseNewestCopy(
+  view: ClusterView,
+  volume: VolumeView,
+  lostTargets: readonly string[],
+): string {
   const copies = listCopies(view, volume)
   const command = restoreCommand(view, volume)
-  const [newest, ...older] = fallbacksOf(copies)
+  const all = fallbacksOf(copies)
+  const [newest, ...older] = all.filter(
+    ({ Kind, Place }) => Kind !== 'backup' || !lostTargets.includes(Place),
+  )
   const stray = copies.find(({ Kind, HasData }) => Kind === 'stray' && HasData)
   const other = stray
     ? [`${stray.Node} has other data of that name, which ${command} --from ${stray.ID} takes`]
     : []
   if (newest === undefined) return [...other, `${command} --empty starts without data`].join('; ')
-  const first = stepTo(view, volume, newest, newest.Kind === 'backup')
+  const first = stepTo(view, volume, newest, newest.Kind === 'backup' && newest === all[0])
   const isCertain = newest.Kind === 'backup' || (newest.Proof ?? 'unproven') !== 'unproven'
   // A node can report any copy, so the way to a backup is named too.
   const backup =
@@ -131,7 +144,8 @@ function stepTo(
     return `the newest is ${describeCopy(copy)}, but ${Unavailable}: bring that back first`
   }
   if (copy.IsDump) {
-    return `meshctl backup dump ${volume.name} prints ${describeCopy(copy)}, to be loaded after ${adviseEmptyStart(view, volume)}`
+    const target = isDefault ? '' : ` --target ${copy.Place}`
+    return `meshctl backup dump ${volume.name}${target} prints ${describeCopy(copy)}, to be loaded after ${adviseEmptyStart(view, volume)}`
   }
   if (copy.Kind === 'backup') return stepToBackup(view, volume, copy, from)
 

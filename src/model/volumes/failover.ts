@@ -1,6 +1,8 @@
 // What a volume needs while its home is lost. The alert, the doctor, the dashboard and
 // `volume restore node/NAME` all follow this one verdict.
+import { backupTargetByName } from '../backup/target.ts'
 import { adviseOnFormerEntry, isFormerEntry } from '../cluster/former-entry.ts'
+import { countOf, listOf } from '../formats/words.ts'
 import type { NodeView } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { adviseRestore, fallbacksOf } from './advice.ts'
@@ -44,20 +46,64 @@ export function failoverStateOf(view: ClusterView, volume: VolumeView): Failover
   return isOwnBackup && !newest.IsDump ? 'possible' : 'manual'
 }
 
-/** Tells the operator what to do about a volume whose home is down. */
-export function adviseOnLostHome(view: ClusterView, volume: VolumeView, home: NodeView): string {
+/** Most volumes whose steps one piece of advice names. */
+const maxAdvisedVolumes = 3
+
+/**
+ * Tells the operator what to do about a volume whose home is down.
+ *
+ * @param others - Further volumes that wait for that home, and share this advice.
+ */
+export function adviseOnLostHome(
+  view: ClusterView,
+  volume: VolumeView,
+  home: NodeView,
+  others: readonly VolumeView[] = [],
+): string {
+  const volumes = [volume, ...others]
   const hasRejoined = listCopies(view, volume).some(
     ({ Kind, Node }) => Kind === 'current' && Node === home.name,
   )
-  if (hasRejoined) return adviseRestore(view, volume)
+  if (hasRejoined) return adviseOnEach(view, volumes)
   if (isFormerEntry(view, home)) {
     const mount = `if the new ${home.name} has the disk with the data, mount that disk`
-    return `${mount}; otherwise ${adviseOnFormerEntry(home)}, and then: ${adviseRestore(view, volume)}`
+    return `${mount}; otherwise ${adviseOnFormerEntry(home)}, and then: ${adviseOnEach(view, volumes)}`
   }
 
   const start = `start ${home.name} again, which loses nothing; if it is lost,`
-  if (failoverStateOf(view, volume) !== 'possible') {
-    return `${start} switch it off, and then: ${adviseRestore(view, volume)}`
+  if (failoverStateOf(view, volume) === 'possible') {
+    return `${start} switch it off and run meshctl volume restore node/${home.name}`
   }
-  return `${start} switch it off and run meshctl volume restore node/${home.name}`
+  const lostTargets = targetsOnHome(view, volumes, home)
+  const loss = lostTargets.length > 0 ? ` so are the backups on ${listOf(lostTargets)}:` : ''
+  return `${start}${loss} switch it off, and then: ${adviseOnEach(view, volumes, lostTargets)}`
+}
+
+/** Lists the targets that keep backups of these volumes on their home. */
+function targetsOnHome(
+  view: ClusterView,
+  volumes: readonly VolumeView[],
+  home: NodeView,
+): string[] {
+  const backups = volumes
+    .flatMap((it) => listCopies(view, it))
+    .filter(({ Kind }) => Kind === 'backup')
+  return [...new Set(backups.map(({ Place }) => Place))].filter(
+    (name) => backupTargetByName(view.catalog, name)?.StoreNode === home.id,
+  )
+}
+
+/** Words the steps that restore each of the volumes. */
+function adviseOnEach(
+  view: ClusterView,
+  volumes: readonly VolumeView[],
+  lostTargets: readonly string[] = [],
+): string {
+  const steps = volumes.slice(0, maxAdvisedVolumes).map((volume) => {
+    const step = adviseRestore(view, volume, lostTargets)
+    return volumes.length > 1 ? `for ${volume.name}, ${step}` : step
+  })
+  const rest = volumes.length - steps.length
+  if (rest > 0) steps.push(`meshctl volume ls has the steps for ${countOf(rest, 'more volume')}`)
+  return steps.join('; ')
 }

@@ -10,11 +10,11 @@ import { volumesNamed } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { HomeCluster, volumeMount } from './home-cluster.ts'
 
-function addBackup(cluster: HomeCluster, Name: string, more: object = {}): void {
+function addBackup(cluster: HomeCluster, Name: string, more: object = {}, Target = 't'): void {
   const Volume = { ID: volumesNamed(cluster.catalog, Name)[0]?.id, Name }
   const Backups = [{ ID: '00000001', AtMs: Date.UTC(2020, 0, 3), ...more }]
-  const body = toJson({ Target: 't', Name, Volume, Backups, Outcomes: {} })
-  const object = { kind: 'backup-repository', id: `t/${Name}`, claims: [], body }
+  const body = toJson({ Target, Name, Volume, Backups, Outcomes: {} })
+  const object = { kind: 'backup-repository', id: `${Target}/${Name}`, claims: [], body }
   cluster.apply([{ kind: 'create', object }])
 }
 
@@ -102,6 +102,40 @@ test('a volume that the command for the node would leave alone has its own remed
   assert.match(lose(cluster, 'b').Remedy, /volume restore data --empty starts without data$/)
   addBackup(cluster, 'data', { IsDump: true })
   assert.match(lose(cluster, 'b').Remedy, /meshctl backup dump data/)
+})
+
+test('backups on the lost node count as lost, and an older one elsewhere is offered', () => {
+  const cluster = new HomeCluster()
+  cluster.deploy('db', { on: 'b' })
+  const body = toJson({ Name: 't', Address: 'node:b', StoreNode: idOf('b') })
+  cluster.apply([{ kind: 'create', object: { kind: 'backup-target', id: 't', claims: [], body } }])
+  addBackup(cluster, 'data', { IsDump: true })
+  assert.equal(
+    lose(cluster, 'b').Remedy,
+    'start b again, which loses nothing; if it is lost, so are the backups on t: switch it off, and then: meshctl volume restore data --empty starts without data',
+  )
+  addBackup(cluster, 'data', { ID: '00000002', AtMs: Date.UTC(2020, 0, 2), IsDump: true }, 'far')
+  assert.match(
+    lose(cluster, 'b').Remedy,
+    /and then: meshctl backup dump data --target far prints the dump on far /,
+  )
+})
+
+test('each volume that needs a choice has its step in the remedy, up to a limit', () => {
+  const cluster = new HomeCluster()
+  cluster.deploy('admin', { on: 'b', mounts: [volumeMount('cache')] })
+  cluster.deploy('db', { on: 'b' })
+  addBackup(cluster, 'data', { IsDump: true })
+  const { Remedy } = lose(cluster, 'b')
+  assert.match(Remedy, /for cache, meshctl volume restore cache --empty/)
+  assert.match(Remedy, /for data, meshctl backup dump data/)
+
+  const crowded = new HomeCluster()
+  crowded.deploy('db', {
+    on: 'b',
+    mounts: ['v1', 'v2', 'v3', 'v4', 'v5'].map((it) => volumeMount(it)),
+  })
+  assert.match(lose(crowded, 'b').Remedy, /has the steps for 2 more volumes$/)
 })
 
 test('the alert does not name a volume whose service is stopped', () => {
