@@ -24,9 +24,10 @@ export function formatPercent(share: Measured): string {
   return share > 0 && share < 0.0001 ? '<0.01%' : `${formatNumber(share * 100)}%`
 }
 
-/** Formats a use of CPU, where 1 is one fully used CPU: `0.25 CPUs`, `0.0034 CPUs`. */
+/** Formats a use of CPU, where 1 is one fully used CPU: `0.25 CPUs`, `0.0034 CPUs`, `<0.001 CPUs`. */
 export function formatCpus(cpus: Measured): string {
   if (!isKnown(cpus)) return unknown
+  if (cpus > 0 && cpus < 0.001) return '<0.001 CPUs'
   const amount = cpus < 0.1 ? Number(cpus.toPrecision(2)) : formatNumber(cpus)
   return `${amount} ${cpus === 1 ? 'CPU' : 'CPUs'}`
 }

@@ -99,7 +99,7 @@ const columns: TableColumn<CheckResult>[] = [
   { title: 'Result', cell: (it) => <Health of={it.IsPartial ? partial : labels[it.Status]} /> },
   {
     title: 'Scope',
-    class: 'wrap',
+    class: 'wrap prose',
     cell: ({ Summary }) => (
       <span class="note">
         <WithCode text={Summary} />

@@ -39,6 +39,15 @@ export const WithCode = ({ text }: { text: string }): JSX.Element => (
   <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</>
 )
 
+/** A name or a path that a phone breaks between its parts, if it must. */
+export const Breakable = ({ text }: { text: string }): JSX.Element => (
+  <>
+    {text
+      .split(/(?<=.[/_.])/)
+      .map((part, at) => (at === 0 ? part : [<wbr class="narrow" />, part]))}
+  </>
+)
+
 /** A text on one line. If it is too long, its last characters stay, and those before them give way. */
 export const Elided = ({ text, tailLength }: { text: string; tailLength: number }): JSX.Element => (
   <span class="elided">
@@ -228,7 +237,11 @@ export const EventList = (props: { label: string; entries: readonly EventEntry[]
         <span class="note" title={new Date(atMs).toLocaleString()}>
           {formatClock(atMs)}
         </span>
-        <Status tone={tone}>{text}</Status>
+        <Status tone={tone}>
+          <span>
+            <WithCode text={text} />
+          </span>
+        </Status>
       </li>
     ))}
   </ol>
@@ -238,7 +251,7 @@ export interface TableColumn<Row> {
   readonly title: string
   /**
    * CSS classes of the column: `number` aligns right, `wide` hides it on a phone, and `wrap` allows
-   * line breaks.
+   * line breaks. `prose` is for sentences, which get a line of their own on a phone.
    */
   readonly class?: string
   readonly cell: (row: Row) => ComponentChildren

@@ -8,6 +8,7 @@ import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
 import { AddressPanel } from './address-panel.tsx'
 import {
+  Breakable,
   Empty,
   Health,
   Loaded,
@@ -17,6 +18,7 @@ import {
   RelativeTime,
   Status,
   Table,
+  WithCode,
   type TableColumn,
 } from './elements.tsx'
 import { ServiceLink } from './service-table.tsx'
@@ -148,15 +150,28 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
     )
   }
   const columns: TableColumn<CertificateReport>[] = [
-    { title: 'Names', class: 'wrap', cell: ({ Names }) => <b>{Names.join(', ')}</b> },
+    {
+      title: 'Names',
+      class: 'wrap',
+      cell: ({ Names }) => (
+        <b>
+          <Breakable text={Names.join(', ')} />
+        </b>
+      ),
+    },
     {
       title: 'State',
-      class: 'wrap',
-      cell: (it) => <Health of={healthOfCertificate(it, Date.now())} note={it.LastError} />,
+      class: 'wrap prose',
+      cell: (it) => (
+        <Health
+          of={healthOfCertificate(it, Date.now())}
+          note={it.LastError && <WithCode text={it.LastError} />}
+        />
+      ),
     },
     { title: 'Expires', cell: ({ NotAfter }) => timeCell(NotAfter) },
     { title: 'Renews', cell: ({ RenewAt, NextAttemptAt }) => timeCell(NextAttemptAt ?? RenewAt) },
-    { title: 'Source', cell: ({ Source }) => Source },
+    { title: 'Source', class: 'wide', cell: ({ Source }) => Source },
     { title: 'Issuer', class: 'wrap wide', cell: ({ Issuer }) => Issuer ?? '–' },
   ]
   return <Table label="Certificates" columns={columns} rows={rows} keyOf={keyOfCertificate} />

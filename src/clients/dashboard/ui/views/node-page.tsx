@@ -5,9 +5,9 @@ import type { ApiNodeLink, NodeLinks } from '#model/responses/links.ts'
 import { sortByName } from '../logic/cluster-state.ts'
 import {
   countOf,
+  formatCpus,
   formatLatency,
   formatNumber,
-  formatPercent,
   formatSize,
   formatThroughput,
 } from '../logic/format.ts'
@@ -18,6 +18,7 @@ import { bySlotThenNewest } from '../logic/tiles.ts'
 import { usePolled } from '../polling.ts'
 import { colors, nodesById, services, stats, tasksByServiceId } from '../store.ts'
 import {
+  Breakable,
   Empty,
   Figure,
   Health,
@@ -27,6 +28,7 @@ import {
   Panel,
   RelativeTime,
   Table,
+  WithCode,
   type TableColumn,
 } from './elements.tsx'
 import { ErrorRate } from './service-table.tsx'
@@ -63,7 +65,9 @@ function NodeDetails({ node }: { node: NodeSummary }): JSX.Element {
     <>
       <PageHeader title={node.Name} note={facts} />
       {[node.Message ?? [], node.Problems].flat().map((problem) => (
-        <p class={`notice ${node.State === 'down' ? 'bad' : 'warn'}`}>{problem}</p>
+        <p class={`notice ${node.State === 'down' ? 'bad' : 'warn'}`}>
+          <WithCode text={problem} />
+        </p>
       ))}
       <Totals node={node} links={links.error ? [] : (links.data?.Links ?? [])} />
       <UsageCharts of="nodes" id={node.ID} current={statsOf(node)?.Usage} />
@@ -82,7 +86,6 @@ const statsOf = ({ ID }: NodeSummary) => stats.value?.Nodes.find(({ NodeID }) =>
 function Totals({ node, links }: { node: NodeSummary; links: readonly ApiNodeLink[] }) {
   const { Usage, Capacity } = statsOf(node) ?? {}
   const cpus = Capacity?.Cpus ?? node.NanoCPUs / 1e9
-  const cpuShare = Usage?.Cpus && Math.min(Usage.Cpus / cpus, 1)
   const measured = links.flatMap(({ Figures }) => Figures ?? [])
   const totalOf = (field: 'SentBytesPerSecond' | 'ReceivedBytesPerSecond'): string =>
     formatThroughput(
@@ -90,7 +93,7 @@ function Totals({ node, links }: { node: NodeSummary; links: readonly ApiNodeLin
     )
   return (
     <div class="card figures totals node-totals">
-      <Figure label="CPU" value={formatPercent(cpuShare)} note={`of ${countOf(cpus, 'CPU')}`} />
+      <Figure label="CPU" value={formatCpus(Usage?.Cpus)} note={`of ${countOf(cpus, 'CPU')}`} />
       <Figure
         label="Memory"
         value={formatSize(Usage?.MemoryBytes)}
@@ -170,23 +173,30 @@ function Tasks({ node }: { node: NodeSummary }): JSX.Element {
       title: 'Task',
       cell: ({ service, task }) => (
         <a class={`service-link ${colors.value.get(service.ID)}`} href={serviceHref(service.Name)}>
-          {nameOfTask(service, task)}
+          <Breakable text={nameOfTask(service, task)} />
         </a>
       ),
     },
     {
       title: 'State',
-      class: 'wrap',
-      cell: ({ task }) => <Health of={healthOfTask(task, node)} note={task.Err ?? task.Message} />,
+      class: 'wrap prose',
+      cell: ({ task }) => {
+        const detail = task.Err ?? task.Message
+        return <Health of={healthOfTask(task, node)} note={detail && <WithCode text={detail} />} />
+      },
     },
     {
       title: 'Requests/s',
-      class: 'number',
+      class: 'number wide',
       cell: ({ http }) => formatNumber(http?.RequestsPerSecond),
     },
-    { title: 'p95', class: 'number', cell: ({ http }) => formatLatency(http?.P95Ms) },
-    { title: 'Errors', class: 'number', cell: ({ http }) => <ErrorRate share={http?.ErrorRate} /> },
-    { title: 'CPU', class: 'number', cell: ({ usage }) => formatPercent(usage?.Cpus) },
+    { title: 'p95', class: 'number wide', cell: ({ http }) => formatLatency(http?.P95Ms) },
+    {
+      title: 'Errors',
+      class: 'number wide',
+      cell: ({ http }) => <ErrorRate share={http?.ErrorRate} />,
+    },
+    { title: 'CPU', class: 'number', cell: ({ usage }) => formatCpus(usage?.Cpus) },
     { title: 'Memory', class: 'number', cell: ({ usage }) => formatSize(usage?.MemoryBytes) },
     {
       title: 'Created',

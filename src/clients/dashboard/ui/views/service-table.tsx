@@ -18,7 +18,7 @@ import {
   statsError,
   tasksByServiceId,
 } from '../store.ts'
-import { Bar, Empty, Endpoint, Health, Notice, Sparkline, Table } from './elements.tsx'
+import { Bar, Breakable, Empty, Endpoint, Health, Notice, Sparkline, Table } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
 import { abbreviateImage } from '#model/formats/image-reference.ts'
 
@@ -103,7 +103,7 @@ export const ErrorRate = ({ share }: { share: number | null | undefined }): JSX.
 /** A service's colour and name, as a link to its page. */
 export const ServiceLink = ({ id, name }: { id: string; name: string }): JSX.Element => (
   <a class={`service-link ${colors.value.get(id) ?? ''}`} href={serviceHref(name)}>
-    {name}
+    <Breakable text={name} />
   </a>
 )
 

@@ -36,6 +36,6 @@ export function SettingsPanel(): JSX.Element {
 const columns: TableColumn<ApiSetting>[] = [
   { title: 'Scope', cell: ({ Scope }) => Scope },
   { title: 'Setting', cell: ({ Name }) => <b>{Name}</b> },
-  { title: 'Value', class: 'wrap', cell: ({ Value }) => Value },
+  { title: 'Value', class: 'wrap prose', cell: ({ Value }) => Value },
   { title: 'Changed with', class: 'wrap wide', cell: ({ Place }) => Place },
 ]

@@ -48,8 +48,9 @@ test('a node is named if its history begins later than the chart', () => {
 })
 
 test('a small use of CPU is not shown as 0', () => {
-  assert.deepEqual([0, 0.003412, 0.25, 1].map(formatCpus), [
+  assert.deepEqual([0, 0.000025, 0.003412, 0.25, 1].map(formatCpus), [
     '0 CPUs',
+    '<0.001 CPUs',
     '0.0034 CPUs',
     '0.25 CPUs',
     '1 CPU',

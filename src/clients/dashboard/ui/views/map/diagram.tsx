@@ -53,14 +53,22 @@ export function Diagram({ diagram, figures, availableWidth, selected }: DiagramP
   const vertices = new Map(diagram.vertices.map((it) => [it.id, it]))
   const activeId = vertices.has(pointedId) ? pointedId : undefined
 
-  // On a phone, a diagram opens at its services, and not at the outside.
+  // On a phone, a diagram opens at its worst services, or else at its first ones.
   const scroller = useRef<HTMLDivElement>(null)
   useLayoutEffect(() => {
     const workloads = selected
       ? [selected]
       : diagram.vertices.filter((it) => it.kind === 'workload')
-    const rects = workloads.flatMap(({ id }) => layout.vertices.get(id) ?? [])
-    const right = Math.min(...rects.map((it) => it.left + it.width))
+    const rightOf = ({ id }: MapVertex): number[] => {
+      const rect = layout.vertices.get(id)
+      return rect ? [rect.left + rect.width] : []
+    }
+    const problems = figures.problemsOf(workloads)
+    const worst = problems.filter(({ health }) => health.tone === problems[0]?.health.tone)
+    const right =
+      worst.length > 0
+        ? Math.max(...worst.flatMap(({ vertex }) => rightOf(vertex)))
+        : Math.min(...workloads.flatMap(rightOf))
     scroller.current?.scrollTo({ left: right * zoom + scrollMargin - availableWidth })
   }, [availableWidth])
 

@@ -113,7 +113,7 @@ function LabelProblems({ routers }: { routers: readonly ApiRouter[] }): JSX.Elem
         columns={[
           { title: 'Declared by', class: 'wrap', cell: (row) => <RouterOwner {...row} /> },
           { title: 'Routes', class: 'wrap wide', cell: ({ routes }) => routes.join(', ') || '–' },
-          { title: 'Problem', class: 'wrap', cell: ({ text }) => <WithCode text={text} /> },
+          { title: 'Problem', class: 'wrap prose', cell: ({ text }) => <WithCode text={text} /> },
         ]}
       />
     </Panel>
