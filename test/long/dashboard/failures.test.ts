@@ -91,7 +91,7 @@ test('the dashboard while things fail', async (t) => {
       await row('Backups', /^rows spare failed .*exited with 1/).waitFor()
       await row('Mounts without a backup', /\/media site it is excluded/).waitFor()
       await row('Mounts without a backup', /^blobs cache .*mesh.backup=none/).waitFor()
-      await row('Kept volumes', /^rows .* never never –$/).waitFor()
+      await row('Kept volumes', /^rows .* never never none outside its home$/).waitFor()
       await row('Restore points', /^notes n1 /).waitFor()
       await row('Backup targets', /^spare node:n2 /).waitFor()
       await checkLayout()

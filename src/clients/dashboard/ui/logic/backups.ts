@@ -1,7 +1,23 @@
 // What the page Volumes says about backups and other copies.
-import type { BackupReport, BackupStatus, SkippedMount } from '#model/responses/backups.ts'
+import { isShrunken } from '#model/backup/repository.ts'
+import type { NodeSummary } from '#model/cluster/watch.ts'
+import type { ReportedFinding } from '#model/diagnosis/report.ts'
+import type {
+  ApiBackupTarget,
+  BackupReport,
+  BackupStatus,
+  SkippedMount,
+} from '#model/responses/backups.ts'
 import type { CopyKind, VolumeCopy } from '#model/volumes/copies.ts'
+import type { VolumeReport } from '#model/volumes/report.ts'
 import type { HealthLabel, Tone } from './health.ts'
+
+/** What the API says about all backups. */
+export interface BackupFacts {
+  readonly reports: readonly BackupReport[]
+  readonly gaps: readonly SkippedMount[]
+  readonly targets: readonly ApiBackupTarget[]
+}
 
 const tones: Readonly<Record<BackupStatus, Tone>> = {
   ok: 'good',
@@ -15,15 +31,13 @@ const tones: Readonly<Record<BackupStatus, Tone>> = {
   unrestorable: 'bad',
 }
 
-/** Lists the paths in a report's folder or volume that a label keeps out of its backups. */
+/** Lists the paths in a folder or volume that a label keeps out of its backups. */
 export const excludedPartsOf = (
-  { Volume }: BackupReport,
+  name: string | undefined,
   gaps: readonly SkippedMount[],
 ): string[] => [
   ...new Set(
-    gaps
-      .filter((it) => it.IsExcluded && it.Mount.startsWith(`${Volume?.Name}/`))
-      .map((it) => it.Mount),
+    gaps.filter((it) => it.IsExcluded && it.Mount.startsWith(`${name}/`)).map((it) => it.Mount),
   ),
 ]
 
@@ -31,21 +45,81 @@ export const excludedPartsOf = (
 export function healthOfBackup(report: BackupReport, gaps: readonly SkippedMount[]): HealthLabel {
   const { Status, Method } = report
   if (Status === 'ok' && Method === 'dump') return { tone: 'good', text: 'dump ok' }
-  if (Status === 'ok' && excludedPartsOf(report, gaps).length > 0) {
+  if (Status === 'ok' && excludedPartsOf(report.Volume?.Name, gaps).length > 0) {
     return { tone: 'idle', text: 'partial' }
   }
   return { tone: tones[Status], text: Status }
 }
 
-/** The names of the kinds that hold a volume's own data. Stray data only has the same name. */
-export const copyNames: Readonly<Partial<Record<CopyKind, string>>> = {
+/** Returns why a target cannot be used: the state of its node, or else the doctor's finding. */
+export function problemOfTarget(
+  { Name, StoreNode }: ApiBackupTarget,
+  nodesById: ReadonlyMap<string, NodeSummary>,
+  findings: readonly ReportedFinding[],
+): (HealthLabel & { readonly note?: string }) | undefined {
+  if (StoreNode !== undefined) {
+    const node = nodesById.get(StoreNode)
+    if (node === undefined) return { tone: 'bad', text: 'its node was removed' }
+    if (node.State === 'down') return { tone: 'bad', text: `${node.Name} is down` }
+  }
+  const finding = findings.find(
+    ({ Check, Problem }) => Check === 'backups' && Problem.includes(`backup target ${Name} `),
+  )
+  return finding && { tone: 'warn', text: 'check failed', note: finding.Problem }
+}
+
+/** The names of the kinds that can hold a volume's own data away from its home. Stray data only has the same name. */
+const copyNames: Readonly<Partial<Record<CopyKind, string>>> = {
   current: 'copy',
   former: 'former data',
   'set-aside': 'set-aside data',
-  'restore-point': 'restore point',
   backup: 'backup',
 }
 
-/** Returns the newest copy of a volume's own data, besides the live one. The API lists the newest first. */
-export const newestOtherCopyOf = (copies: readonly VolumeCopy[]): VolumeCopy | undefined =>
-  copies.find((it) => it.Kind in copyNames && it.HasData && !it.IsOfEarlierVolume && !it.IsShrunken)
+/** A copy for display, such as `partial backup on nas`. Its time is NaN until it is known. */
+interface OtherCopy extends Pick<VolumeCopy, 'ID' | 'Unavailable'> {
+  readonly text: string
+  readonly atMs: number
+}
+
+/** Returns the newest copy of a volume's own data that survives the loss of its home. */
+export function newestOtherCopyOf(
+  volume: VolumeReport,
+  { reports, gaps, targets }: BackupFacts,
+): OtherCopy | undefined {
+  const isAway = (target: string): boolean =>
+    !targets.some(({ Name, StoreNode }) => Name === target && StoreNode === volume.HomeID)
+  const backupName = (isDump: boolean | undefined): string => {
+    if (isDump) return 'dump'
+    return excludedPartsOf(volume.Name, gaps).length > 0 ? 'partial backup' : 'backup'
+  }
+
+  // The API lists the newest first.
+  const listed = volume.Copies.filter(
+    (it) => it.Kind in copyNames && it.HasData && !it.IsOfEarlierVolume && !it.IsShrunken,
+  )
+    .filter(({ Kind, Place, NodeID }) =>
+      Kind === 'backup' ? isAway(Place) : NodeID !== volume.HomeID,
+    )
+    .map(({ ID, Kind, Place, At, IsDump, Unavailable }) => {
+      const name = Kind === 'backup' ? backupName(IsDump) : copyNames[Kind]
+      return { ID, Unavailable, text: `${name} on ${Place}`, atMs: Date.parse(At) }
+    })
+
+  // That list has only the newest backup, which may be on the home.
+  const backups = reports
+    .filter(({ Volume, Target }) => Volume?.ID === volume.ID && isAway(Target))
+    .flatMap(({ Target, Backups }) =>
+      Backups.filter(
+        (it) => it.MissingSinceMs === undefined && it.Bytes !== 0 && !isShrunken(it),
+      ).map(({ ID, AtMs, IsDump }) => ({
+        ID,
+        Unavailable: '',
+        text: `${backupName(IsDump)} on ${Target}`,
+        atMs: AtMs,
+      })),
+    )
+  const [first] = listed
+  const [backup] = backups.sort((a, b) => b.atMs - a.atMs)
+  return first === undefined || (backup !== undefined && backup.atMs > first.atMs) ? backup : first
+}

@@ -3,11 +3,19 @@ import type { JSX } from 'preact'
 import { formatCause } from '#mesh/base/mesh-error.ts'
 import type { ApiBackupTarget, BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
-import { excludedPartsOf, healthOfBackup } from '../logic/backups.ts'
+import {
+  excludedPartsOf,
+  healthOfBackup,
+  problemOfTarget,
+  type BackupFacts,
+} from '../logic/backups.ts'
 import { formatSize } from '../logic/format.ts'
 import { call } from '../api.ts'
-import { usePolled, useRepeated } from '../polling.ts'
+import { doctorReport } from '../doctor-report.ts'
+import { usePolled, useRepeated, type Polled } from '../polling.ts'
+import { nodesById } from '../store.ts'
 import {
+  Breakable,
   Empty,
   Health,
   Loaded,
@@ -45,25 +53,27 @@ export function BackupNotices(): JSX.Element {
 
 const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
 
+/** Polls the backups, their gaps and the targets in one step, because a backup alone would look complete and safe. */
+export const useBackupFacts = (): Polled<BackupFacts> =>
+  useRepeated(5000, async (signal) => {
+    const [reports, gaps, targets] = await Promise.all([
+      call({ signal }, 'GET /mesh/backups'),
+      call({ signal }, 'GET /mesh/backups/gaps', { query: { excluded: true } }),
+      call({ signal }, 'GET /mesh/backup-targets'),
+    ])
+    return { reports, gaps, targets }
+  })
+
 /**
  * The panel of backups: a table of all repositories, with problems first, the mounts that no backup
  * holds, and the targets.
  */
-export function BackupPanel(): JSX.Element {
-  // Both come in one step, because a backup would look complete without its gaps.
-  const polled = useRepeated(5000, (signal) =>
-    Promise.all([
-      call({ signal }, 'GET /mesh/backups'),
-      call({ signal }, 'GET /mesh/backups/gaps', { query: { excluded: true } }),
-    ]),
-  )
-  const [, gaps = []] = polled.data ?? []
-  const targets = usePolled(15_000, 'GET /mesh/backup-targets').data ?? []
-
+export function BackupPanel({ polled }: { polled: Polled<BackupFacts> }): JSX.Element {
+  const { gaps = [], targets = [] } = polled.data ?? {}
   return (
     <Panel title="Backups">
       <Loaded from={polled} what="the backups">
-        {([all]) =>
+        {({ reports: all }) =>
           all.length === 0 ? (
             <Empty title="Nothing is backed up">
               <code>meshctl backup target add</code> backs up every kept volume and the cluster's
@@ -102,9 +112,19 @@ export function BackupPanel(): JSX.Element {
   )
 }
 
+function TargetAddress({ target }: { target: ApiBackupTarget }): JSX.Element {
+  const problem = problemOfTarget(target, nodesById.value, doctorReport.value.data?.Findings ?? [])
+  return (
+    <>
+      <div>{target.Address}</div>
+      {problem && <Health of={problem} note={problem.note && <WithCode text={problem.note} />} />}
+    </>
+  )
+}
+
 const targetColumns: TableColumn<ApiBackupTarget>[] = [
   { title: 'Target', cell: ({ Name }) => <b>{Name}</b> },
-  { title: 'Address', class: 'wrap', cell: ({ Address }) => Address },
+  { title: 'Address', class: 'wrap', cell: (target) => <TargetAddress target={target} /> },
   {
     title: 'Schedule',
     class: 'wide',
@@ -113,11 +133,19 @@ const targetColumns: TableColumn<ApiBackupTarget>[] = [
 ]
 
 const gapColumns: TableColumn<SkippedMount>[] = [
-  { title: 'Files not backed up', class: 'wrap', cell: ({ Mount }) => <b>{Mount}</b> },
+  {
+    title: 'Files not backed up',
+    class: 'wrap',
+    cell: ({ Mount }) => (
+      <b>
+        <Breakable text={Mount} />
+      </b>
+    ),
+  },
   { title: 'Service', class: 'wide', cell: ({ Service }) => Service },
   {
     title: 'Reason',
-    class: 'wrap',
+    class: 'wrap prose',
     cell: ({ Reason, Remedy }) => (
       <>
         {Reason}
@@ -135,18 +163,26 @@ const timeOf = (atMs: number | undefined, absent = 'never'): JSX.Element =>
   atMs === undefined ? <span class="note">{absent}</span> : <RelativeTime atMs={atMs} />
 
 function BackupState({ report, gaps }: { report: BackupReport; gaps: readonly SkippedMount[] }) {
-  const parts = excludedPartsOf(report, gaps)
+  const parts = excludedPartsOf(report.Volume?.Name, gaps)
   const note =
     formatCause(readBackupProblem(report)) || (parts.length > 0 && `without ${parts.join(', ')}`)
   return <Health of={healthOfBackup(report, gaps)} note={note && <WithCode text={note} />} />
 }
 
 const columnsWith = (gaps: readonly SkippedMount[]): TableColumn<BackupReport>[] => [
-  { title: 'Of', class: 'wrap', cell: (report) => <b>{subjectOf(report)}</b> },
+  {
+    title: 'Of',
+    class: 'wrap',
+    cell: (report) => (
+      <b>
+        <Breakable text={subjectOf(report)} />
+      </b>
+    ),
+  },
   { title: 'Target', class: 'wide', cell: ({ Target }) => Target },
   {
     title: 'Status',
-    class: 'wrap',
+    class: 'wrap prose',
     cell: (report) => <BackupState report={report} gaps={gaps} />,
   },
   { title: 'Last backup', class: 'wrap', cell: ({ Backups }) => timeOf(Backups[0]?.AtMs) },

@@ -3,13 +3,14 @@ import type { JSX } from 'preact'
 import { toApiFinding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
-import { copyNames, newestOtherCopyOf } from '../logic/backups.ts'
+import { newestOtherCopyOf, type BackupFacts } from '../logic/backups.ts'
 import { countOf, formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { services } from '../store.ts'
-import { BackupPanel } from './backup-panel.tsx'
+import { BackupPanel, useBackupFacts } from './backup-panel.tsx'
 import {
+  Breakable,
   Empty,
   Loaded,
   Notice,
@@ -27,6 +28,7 @@ const maxNotices = 10
 
 export function VolumesPage(): JSX.Element {
   const volumes = usePolled(3000, 'GET /mesh/volumes')
+  const backups = useBackupFacts()
   return (
     <>
       <PageHeader
@@ -34,14 +36,20 @@ export function VolumesPage(): JSX.Element {
         note="A task runs on the home of its volume: the node that has the data."
       />
       <Loaded from={volumes} what="the volumes">
-        {(all) => <Volumes all={all} />}
+        {(all) => <Volumes all={all} backups={backups.data} />}
       </Loaded>
-      <BackupPanel />
+      <BackupPanel polled={backups} />
     </>
   )
 }
 
-function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
+function Volumes({
+  all,
+  backups,
+}: {
+  all: readonly VolumeReport[]
+  backups: BackupFacts | undefined
+}): JSX.Element {
   const kept = all.filter(({ Kind }) => Kind === 'kept')
   const others = all.filter(({ Kind }) => Kind !== 'kept')
   const issues = [
@@ -65,7 +73,7 @@ function Volumes({ all }: { all: readonly VolumeReport[] }): JSX.Element {
           <Table
             label="Kept volumes"
             class="paths"
-            columns={keptColumns}
+            columns={keptColumnsWith(backups)}
             rows={kept}
             keyOf={keyOf}
           />
@@ -101,7 +109,15 @@ function RestorePoints({ volumes }: { volumes: readonly VolumeReport[] }): JSX.E
         rows={rows}
         keyOf={({ volume, copy }) => `${volume.Reference} ${copy.ID}`}
         columns={[
-          { title: 'Volume', class: 'wrap', cell: ({ volume }) => <b>{volume.Name}</b> },
+          {
+            title: 'Volume',
+            class: 'wrap',
+            cell: ({ volume }) => (
+              <b>
+                <Breakable text={volume.Name} />
+              </b>
+            ),
+          },
           { title: 'Node', cell: ({ copy }) => copy.Unavailable || copy.Place },
           { title: 'Made', cell: ({ copy }) => ageOf(copy.At) },
           {
@@ -134,7 +150,11 @@ type VolumeColumn = TableColumn<VolumeReport>
 const nameColumn: VolumeColumn = {
   title: 'Volume',
   class: 'wrap',
-  cell: ({ Name }) => <b>{Name}</b>,
+  cell: ({ Name }) => (
+    <b>
+      <Breakable text={Name} />
+    </b>
+  ),
 }
 
 const commonColumns: VolumeColumn[] = [
@@ -160,19 +180,23 @@ const commonColumns: VolumeColumn[] = [
 const ageOf = (at: string | undefined): JSX.Element =>
   at === undefined ? <span class="note">never</span> : <RelativeTime atMs={Date.parse(at)} />
 
-function newestCopyOf({ Copies }: VolumeReport): JSX.Element | string {
-  const copy = newestOtherCopyOf(Copies)
-  if (copy === undefined) return '–'
+function newestCopyOf(volume: VolumeReport, backups: BackupFacts): JSX.Element {
+  const copy = newestOtherCopyOf(volume, backups)
+  if (copy === undefined) return <span class="note">none outside its home</span>
   return (
     <span title={`ID: ${copy.ID}`}>
-      {copyNames[copy.Kind]} on {copy.Place}
-      {copy.At !== '' && <>, {ageOf(copy.At)}</>}
+      {copy.text}
+      {!Number.isNaN(copy.atMs) && (
+        <>
+          , <RelativeTime atMs={copy.atMs} />
+        </>
+      )}
       {copy.Unavailable !== '' && <div class="note">{copy.Unavailable}</div>}
     </span>
   )
 }
 
-const keptColumns: VolumeColumn[] = [
+const keptColumnsWith = (backups: BackupFacts | undefined): VolumeColumn[] => [
   nameColumn,
   {
     title: 'Home',
@@ -181,7 +205,11 @@ const keptColumns: VolumeColumn[] = [
   ...commonColumns,
   { title: 'Last backup', class: 'wide', cell: ({ LastBackupAt }) => ageOf(LastBackupAt) },
   { title: 'Last verified', class: 'wide', cell: ({ LastVerifiedAt }) => ageOf(LastVerifiedAt) },
-  { title: 'Newest other copy', class: 'wide wrap', cell: newestCopyOf },
+  {
+    title: 'Newest other copy',
+    class: 'wide wrap',
+    cell: (volume) => backups && newestCopyOf(volume, backups),
+  },
 ]
 
 const otherColumns: VolumeColumn[] = [
