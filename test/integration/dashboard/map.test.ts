@@ -90,3 +90,22 @@ test("a node's page has its links and its tasks, and is accessible", async () =>
   assert.deepEqual(await findViolations(page), [])
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360)
 })
+
+test('on a phone, the map opens at a failing service', async () => {
+  await showPage(page, '#/map', 'Map')
+  cluster.serve({ failing: 'shop_api', seconds: 60 })
+  await page.locator('.map-problems').getByText('shop_api:').waitFor()
+  await showPage(page, '#/networks', 'Networks')
+  await showPage(page, '#/map', 'Map')
+  const box = (await vertexOf('shop_api').boundingBox()) ?? assert.fail()
+  assert.ok(box.x >= 0 && box.x + box.width <= 360, JSON.stringify(box))
+})
+
+test('the first page names the sites of an edge that was switched off', async () => {
+  const Labels = { 'mesh.route': 'site.example.com:80' }
+  const TaskTemplate = { ContainerSpec: { Image: 'site:1' } }
+  await cluster.call('POST', '/services/create', { Name: 'site', Labels, TaskTemplate })
+  await cluster.call('POST', '/mesh/edge', { Enabled: false })
+  await showPage(page, '#/', 'Cluster')
+  await page.getByRole('row', { name: /^Edge .*nothing serves the routes of site Off/ }).waitFor()
+})

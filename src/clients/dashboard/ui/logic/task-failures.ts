@@ -54,3 +54,12 @@ export function groupByCause(slots: readonly FailingSlot[]): [string, TaskSummar
     ),
   ]
 }
+
+/** Counts a service's running tasks, and adds the latest error of those that fail. */
+export function describeReplicas(service: ServiceSummary, tasks: readonly TaskSummary[]): string {
+  const { RunningTasks, DesiredTasks } = service
+  const count = `${RunningTasks}/${DesiredTasks} running`
+  const cause = groupByCause(failingSlots(service, tasks))[0]?.[0]
+  if (cause === undefined) return count
+  return `${count}${RunningTasks < DesiredTasks ? '' : ', but keeps crashing'}: ${cause}`
+}

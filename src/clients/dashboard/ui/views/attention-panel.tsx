@@ -1,19 +1,48 @@
 // The part of the first page that names the routes, services and calls with a problem.
 import type { JSX } from 'preact'
-import type { ApiRouter } from '#model/responses/extensions.ts'
+import { useEffect } from 'preact/hooks'
+import type { ReportedFinding } from '#model/diagnosis/report.ts'
+import { doctorReport, runDoctor } from '../doctor-report.ts'
 import { bySeverity, isProblem } from '../logic/health.ts'
 import { mapHref, routeHref, serviceHref } from '../logic/location.ts'
 import { currentCalls } from '../logic/map/graph.ts'
+import { describeReplicas } from '../logic/task-failures.ts'
 import { usePolled } from '../polling.ts'
-import { currentHealthOf, services } from '../store.ts'
-import { Health, Panel, Table } from './elements.tsx'
+import { currentHealthOf, services, tasksByServiceId } from '../store.ts'
+import { Health, Panel, Table, WithCode } from './elements.tsx'
 import { causeOfState, currentRowsOf, RouterOwner, siteOf } from './routes/route-table.tsx'
+import type { PolledRouting } from './service-table.tsx'
 
 /** Long, because every node reads its calls from the kernel for a request. */
 const callsRefreshMs = 30_000
 
+/** Returns the doctor's finding about the sites of an edge that is off. The API lists no routes then. */
+function useDeadSites(isEdgeOff: boolean): ReportedFinding | undefined {
+  const { Checks = [], Findings = [] } = doctorReport.value.data ?? {}
+  const check = Checks.find(({ Name }) => Name === 'routes')
+  const isOutdated =
+    isEdgeOff && check !== undefined && !check.Summary.includes('the edge is disabled')
+  useEffect(() => {
+    if (isOutdated) void runDoctor()
+  }, [isOutdated])
+  return Findings.find(({ Problem }) => isEdgeOff && Problem.startsWith('the edge is off'))
+}
+
 /** Lists the amber and red routes and services, and the refused calls, the worst first. Without any, it is absent. */
-export function AttentionPanel({ routers }: { routers: readonly ApiRouter[] }): JSX.Element | null {
+export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Element | null {
+  const deadSites = useDeadSites(routing.edge?.Enabled === false)
+  const edge = (deadSites ? [deadSites] : []).map(({ Problem, Remedy }) => ({
+    key: 'edge',
+    link: (
+      <>
+        <a href="#/ingress">Edge</a>
+        <div class="note">{Problem}</div>
+      </>
+    ),
+    health: { tone: 'bad', text: 'Off' } as const,
+    cause: <WithCode text={Remedy} />,
+  }))
+
   const report = usePolled(callsRefreshMs, 'GET /mesh/calls').data
   const refusals = (report ? currentCalls(report) : [])
     .filter(({ WasRefused }) => WasRefused)
@@ -24,7 +53,9 @@ export function AttentionPanel({ routers }: { routers: readonly ApiRouter[] }): 
       cause: `port ${Port}/${Protocol} on network ${Network}`,
     }))
 
-  const troubled = currentRowsOf(routers).filter(({ health }) => isProblem(health))
+  const troubled = currentRowsOf(routing.routers.data ?? []).filter(({ health }) =>
+    isProblem(health),
+  )
   const routes = troubled.map((row) => ({
     key: routeHref(row.name, row.router.Protocol),
     link: (
@@ -42,15 +73,22 @@ export function AttentionPanel({ routers }: { routers: readonly ApiRouter[] }): 
   // A service needs no row of its own if one of its routes is as bad.
   const routesByOwner = Map.groupBy(troubled, ({ router }) => router.ServiceID)
   const unhealthy = services.value.flatMap((service) => {
-    const { ID, Name, RunningTasks, DesiredTasks } = service
+    const { ID, Name } = service
     const health = currentHealthOf(service)
     const isListed = routesByOwner.get(ID)?.some((route) => bySeverity(route.health, health) <= 0)
     if (!isProblem(health) || isListed) return []
-    const cause = service.Job ? null : `${RunningTasks}/${DesiredTasks} running`
+    const text = describeReplicas(service, tasksByServiceId.value.get(ID) ?? [])
+    const cause = service.Job ? null : (
+      <span class="clamped" title={text}>
+        <WithCode text={text} />
+      </span>
+    )
     return { key: ID, link: <a href={serviceHref(Name)}>{Name}</a>, health, cause }
   })
 
-  const rows = [...routes, ...unhealthy, ...refusals].sort((a, b) => bySeverity(a.health, b.health))
+  const rows = [...edge, ...routes, ...unhealthy, ...refusals].sort((a, b) =>
+    bySeverity(a.health, b.health),
+  )
   if (rows.length === 0) return null
   return (
     <Panel title="Need attention" aside={<a href="#/routes">All routes</a>}>

@@ -49,7 +49,7 @@ function WithRouting({ children }: { children: JSX.Element }): JSX.Element {
   const routing = useRouting()
   return (
     <>
-      <AttentionPanel routers={routing.routers.data ?? []} />
+      <AttentionPanel routing={routing} />
       {children}
       <TopServices routing={routing} />
     </>

@@ -23,7 +23,7 @@ import { listLabelProblems } from '#clients/dashboard/ui/logic/label-problems.ts
 import { portLink, routeLink } from '#clients/dashboard/ui/logic/links.ts'
 import { parseLocation, serviceHref } from '#clients/dashboard/ui/logic/location.ts'
 import { membersOfNetwork } from '#clients/dashboard/ui/logic/network-members.ts'
-import { failingSlots } from '#clients/dashboard/ui/logic/task-failures.ts'
+import { describeReplicas, failingSlots } from '#clients/dashboard/ui/logic/task-failures.ts'
 import { assignColors, MoveTracker, placeTiles } from '#clients/dashboard/ui/logic/tiles.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import type { NetworkSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
@@ -334,6 +334,15 @@ describe('a service whose tasks fail', () => {
         'Failing',
       )
     }
+  })
+
+  test('says that it crashes, also while all its replicas run', () => {
+    const tasks = [{ ...ended(1000), Err: 'exit 3' }, current('running')]
+    assert.equal(describeReplicas(service({}), tasks), '2/2 running')
+    assert.equal(
+      describeReplicas(service({ FailingTasks: ['now'] }), tasks),
+      '2/2 running, but keeps crashing: exit 3',
+    )
   })
 
   test('is running after one failure, after an update, and once it has recovered from several', () => {
