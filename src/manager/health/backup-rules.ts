@@ -187,7 +187,8 @@ function checkNodes(examination: Examination): Finding[] {
       : 'check the route to the target, and its secret if it has one'
     const { why, hint } = readNodeError(text, affected[0]?.remedy, fallback)
     const where = store ? { nodes: [store], followsOutage: true } : { nodes: names }
-    return { severity: 'warning', ...where, what: `on ${listOf(names)}, ${why}`, hint }
+    const about = target && { topic: `backup-target/${target.Name}` as const }
+    return { severity: 'warning', ...where, ...about, what: `on ${listOf(names)}, ${why}`, hint }
   })
 }
 

@@ -70,7 +70,7 @@ function checkEdgeIsOff({ view: { catalog }, hasQuorum }: Examination): Finding[
   const sites = servicesOf(catalog).filter(({ labels }) => labels[routeLabel] !== undefined)
   if (sites.length === 0) return []
   const what = `the edge is off, so nothing serves the routes of ${listOf(namesOf(sites))}`
-  return [finding(what, 'run `meshctl edge enable`')]
+  return [{ ...finding(what, 'run `meshctl edge enable`'), topic: 'disabled-edge' }]
 }
 
 /** Reports the sites that work only until their tasks restart, because a change has named a closed port. */

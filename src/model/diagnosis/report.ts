@@ -18,7 +18,12 @@ export interface Finding extends Problem {
    * node, advice on its route or its overdue backup only distracts.
    */
   readonly hasMainRemedy?: boolean
+  /** Lets the dashboard show the finding beside the object that it concerns. */
+  readonly topic?: FindingTopic
 }
+
+/** The edge while it is off, or a backup target by its name. */
+type FindingTopic = 'disabled-edge' | `backup-target/${string}`
 
 /** A finding in a response. */
 export interface ApiFinding {
@@ -26,14 +31,23 @@ export interface ApiFinding {
   readonly Nodes: readonly string[]
   readonly Problem: string
   readonly Remedy: string
+  readonly Topic?: FindingTopic
 }
 
 /** Renders a finding for a response. A name from a worker cannot start a line of its own there. */
-export const toApiFinding = ({ severity, nodes = [], what, why, hint }: Finding): ApiFinding => ({
+export const toApiFinding = ({
+  severity,
+  nodes = [],
+  what,
+  why,
+  hint,
+  topic,
+}: Finding): ApiFinding => ({
   Severity: severity,
   Nodes: nodes,
   Problem: printable(withCause(what, why)),
   Remedy: hint,
+  ...(topic && { Topic: topic }),
 })
 
 /** A finding in the report, with the name of its check. */

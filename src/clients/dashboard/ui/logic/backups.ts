@@ -62,9 +62,7 @@ export function problemOfTarget(
     if (node === undefined) return { tone: 'bad', text: 'its node was removed' }
     if (node.State === 'down') return { tone: 'bad', text: `${node.Name} is down` }
   }
-  const finding = findings.find(
-    ({ Check, Problem }) => Check === 'backups' && Problem.includes(`backup target ${Name} `),
-  )
+  const finding = findings.find(({ Topic }) => Topic === `backup-target/${Name}`)
   return finding && { tone: 'warn', text: 'check failed', note: finding.Problem }
 }
 

@@ -19,13 +19,16 @@ const callsRefreshMs = 30_000
 /** Returns the doctor's finding about the sites of an edge that is off. The API lists no routes then. */
 function useDeadSites(isEdgeOff: boolean): ReportedFinding | undefined {
   const { Checks = [], Findings = [] } = doctorReport.value.data ?? {}
-  const check = Checks.find(({ Name }) => Name === 'routes')
-  const isOutdated =
-    isEdgeOff && check !== undefined && !check.Summary.includes('the edge is disabled')
+  const finding = Findings.find(({ Topic }) => Topic === 'disabled-edge')
+  // Without that finding, the doctor skips the routes of an edge that is off.
+  const hasCheckedRoutes = Checks.some(
+    ({ Name, Status, IsPartial }) => Name === 'routes' && (Status !== 'skipped' || IsPartial),
+  )
+  const isOutdated = isEdgeOff && hasCheckedRoutes && finding === undefined
   useEffect(() => {
     if (isOutdated) void runDoctor()
   }, [isOutdated])
-  return Findings.find(({ Problem }) => isEdgeOff && Problem.startsWith('the edge is off'))
+  return isEdgeOff ? finding : undefined
 }
 
 /** Lists the amber and red routes and services, and the refused calls, the worst first. Without any, it is absent. */

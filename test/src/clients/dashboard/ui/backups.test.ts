@@ -68,9 +68,9 @@ test('the newest other copy says that it is partial or a dump', () => {
   assert.equal(otherCopyAmong([{ Kind: 'backup', IsDump: true }]), 'dump on far')
 })
 
-const textsOf = (State: string | null, Problem = '') => {
+const textsOf = (State: string | null, Topic?: string) => {
   const nodes = new Map(State ? [['home', { Name: 'n2', State } as NodeSummary]] : [])
-  const findings = [{ Check: 'backups', Problem }] as ReportedFinding[]
+  const findings = [{ Check: 'backups', Topic }] as ReportedFinding[]
   return targets.map((it) => problemOfTarget(it, nodes, findings)?.text)
 }
 
@@ -78,8 +78,5 @@ test('a target has a problem if its node is lost, or if the doctor cannot reach 
   assert.deepEqual(textsOf('ready'), [undefined, undefined])
   assert.deepEqual(textsOf('down'), ['n2 is down', undefined])
   assert.deepEqual(textsOf(null), ['its node was removed', undefined])
-  assert.deepEqual(textsOf('ready', 'on n1, backup target far cannot be reached'), [
-    undefined,
-    'check failed',
-  ])
+  assert.deepEqual(textsOf('ready', 'backup-target/far'), [undefined, 'check failed'])
 })
