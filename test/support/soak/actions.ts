@@ -189,7 +189,14 @@ export const actions: Readonly<Record<string, SoakAction>> = {
   'deploy a release that damages its data': brokenDiary('damage'),
   'deploy a release with data that crashes': brokenDiary('crash'),
   'deploy a release with data that answers 500': brokenDiary('500'),
-  'deploy a release whose job fails': brokenDiary('job'),
+  'deploy a release whose job fails': {
+    group: 'diary',
+    async run(operator, { unique }) {
+      await deployBrokenDiary(operator, brokenVersion('job', unique))
+      // An ended job does not go back, so it stays failed until the operator mends it.
+      await operator.insist('service update --env-add VERSION=0 diary_migrate')
+    },
+  },
   'deploy a release and roll it back with its data': {
     weight: 2,
     group: 'diary',
