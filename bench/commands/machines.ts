@@ -12,7 +12,7 @@ import { Lan } from '#test/support/namespaces.ts'
 import { formSwarm } from '../stack.ts'
 
 const block = '198.18.95'
-const timeoutMs = 600_000
+const timeoutMs = 1_800_000
 
 /** The CPU time of one run of a command line. */
 export interface Cost {
