@@ -28,6 +28,7 @@ test('the dashboard while things fail', async (t) => {
   await using browser = await launchChromium()
   const { page, faults } = await openTab(browser, dashboard.address(), { reducedMotion: 'reduce' })
   t.afterEach(() => assert.deepEqual(faults, []))
+  // Playwright puts a space wherever a name may break on a phone.
   const row = (table: string, name: RegExp) =>
     page.getByRole('group', { name: table, exact: true }).getByRole('row', { name })
   const notice = (hasText: RegExp) => page.locator('.notice', { hasText })
@@ -89,7 +90,7 @@ test('the dashboard while things fail', async (t) => {
       await showPage(page, '#/volumes', 'Volumes')
       await row('Backups', /in-it spare partial without \S+\/media/).waitFor()
       await row('Backups', /^rows spare failed .*exited with 1/).waitFor()
-      await row('Mounts without a backup', /\/media site it is excluded/).waitFor()
+      await row('Mounts without a backup', /\/ ?media site it is excluded/).waitFor()
       await row('Mounts without a backup', /^blobs cache .*mesh.backup=none/).waitFor()
       await row('Kept volumes', /^rows .* never never none outside its home$/).waitFor()
       await row('Restore points', /^notes n1 /).waitFor()
@@ -114,7 +115,7 @@ test('the dashboard while things fail', async (t) => {
       // Nothing listens at this directory.
       await ctl('edge update --acme-email ops@example.com --acme-directory https://127.0.0.1:1/dir')
       await showPage(page, '#/ingress', 'Edge and published ports')
-      await row('Certificates', /^shop.example.com failed /).waitFor()
+      await row('Certificates', /^shop\. ?example\. ?com failed /).waitFor()
       await checkLayout()
       await showPage(page, '#/doctor', 'Doctor')
       await notice(/certificate for shop.example.com could not be ordered/).waitFor()
