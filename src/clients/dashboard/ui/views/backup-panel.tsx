@@ -15,13 +15,13 @@ import { doctorReport } from '../doctor-report.ts'
 import { usePolled, useRepeated, type Polled } from '../polling.ts'
 import { nodesById } from '../store.ts'
 import {
-  Breakable,
   Empty,
   Health,
   Loaded,
   Notice,
   Panel,
   RelativeTime,
+  RowName,
   Table,
   WithCode,
   type TableColumn,
@@ -136,11 +136,7 @@ const gapColumns: TableColumn<SkippedMount>[] = [
   {
     title: 'Files not backed up',
     class: 'wrap',
-    cell: ({ Mount }) => (
-      <b>
-        <Breakable text={Mount} />
-      </b>
-    ),
+    cell: ({ Mount }) => <RowName text={Mount} />,
   },
   { title: 'Service', class: 'wide', cell: ({ Service }) => Service },
   {
@@ -173,11 +169,7 @@ const columnsWith = (gaps: readonly SkippedMount[]): TableColumn<BackupReport>[]
   {
     title: 'Of',
     class: 'wrap',
-    cell: (report) => (
-      <b>
-        <Breakable text={subjectOf(report)} />
-      </b>
-    ),
+    cell: (report) => <RowName text={subjectOf(report)} />,
   },
   { title: 'Target', class: 'wide', cell: ({ Target }) => Target },
   {

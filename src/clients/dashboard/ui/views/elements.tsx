@@ -48,6 +48,13 @@ export const Breakable = ({ text }: { text: string }): JSX.Element => (
   </>
 )
 
+/** The name of a table's row: bold, and `Breakable`. */
+export const RowName = ({ text }: { text: string }): JSX.Element => (
+  <b>
+    <Breakable text={text} />
+  </b>
+)
+
 /** A text on one line. If it is too long, its last characters stay, and those before them give way. */
 export const Elided = ({ text, tailLength }: { text: string; tailLength: number }): JSX.Element => (
   <span class="elided">

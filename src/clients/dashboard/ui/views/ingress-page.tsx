@@ -8,7 +8,6 @@ import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
 import { AddressPanel } from './address-panel.tsx'
 import {
-  Breakable,
   Empty,
   Health,
   Loaded,
@@ -16,6 +15,7 @@ import {
   PageHeader,
   Panel,
   RelativeTime,
+  RowName,
   Status,
   Table,
   WithCode,
@@ -153,11 +153,7 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
     {
       title: 'Names',
       class: 'wrap',
-      cell: ({ Names }) => (
-        <b>
-          <Breakable text={Names.join(', ')} />
-        </b>
-      ),
+      cell: ({ Names }) => <RowName text={Names.join(', ')} />,
     },
     {
       title: 'State',

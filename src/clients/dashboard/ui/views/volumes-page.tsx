@@ -10,13 +10,13 @@ import { usePolled } from '../polling.ts'
 import { services } from '../store.ts'
 import { BackupPanel, useBackupFacts } from './backup-panel.tsx'
 import {
-  Breakable,
   Empty,
   Loaded,
   Notice,
   PageHeader,
   Panel,
   RelativeTime,
+  RowName,
   Status,
   Table,
   WithCode,
@@ -112,11 +112,7 @@ function RestorePoints({ volumes }: { volumes: readonly VolumeReport[] }): JSX.E
           {
             title: 'Volume',
             class: 'wrap',
-            cell: ({ volume }) => (
-              <b>
-                <Breakable text={volume.Name} />
-              </b>
-            ),
+            cell: ({ volume }) => <RowName text={volume.Name} />,
           },
           { title: 'Node', cell: ({ copy }) => copy.Unavailable || copy.Place },
           { title: 'Made', cell: ({ copy }) => ageOf(copy.At) },
@@ -150,11 +146,7 @@ type VolumeColumn = TableColumn<VolumeReport>
 const nameColumn: VolumeColumn = {
   title: 'Volume',
   class: 'wrap',
-  cell: ({ Name }) => (
-    <b>
-      <Breakable text={Name} />
-    </b>
-  ),
+  cell: ({ Name }) => <RowName text={Name} />,
 }
 
 const commonColumns: VolumeColumn[] = [
