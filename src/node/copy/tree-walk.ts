@@ -39,7 +39,7 @@ interface WalkOptions {
 const maxPathLength = 4096
 
 /** Most roots of one `find`, so that its job stays small enough for a launcher. */
-const maxRoots = 250
+export const maxRoots = 250
 
 const format = String.raw`%y %d %i %n %C@ %b %s/%P\0`
 

@@ -8,11 +8,10 @@ import { dataFolder, maxListedFolders, setAsideAtMs } from '#model/volumes/folde
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { findDataFault, type VolumeView } from '#model/volumes/volume.ts'
 import { runCopyProgram } from '../copy/programs.ts'
-import type { VolumePaths } from './volume-files.ts'
+import { maxRoots } from '../copy/tree-walk.ts'
+import { dataPathOf, type VolumePaths } from './volume-files.ts'
 
 const maxCachedTimes = 10_000
-/** Most folders of one `find`, so that its job stays small enough for a launcher. */
-const maxRoots = 250
 /** The latest time that a record may have, in the year 2286. A task can give a file any time. */
 const maxTimeMs = 9_999_999_999_999
 
@@ -52,12 +51,9 @@ interface DatedVolume {
 
 /** Lists the copies of a volume that get a time, each as the name of its folder and its path. */
 function copiesOf({ paths, record }: DatedVolume): (readonly [string, string])[] {
-  const { folders = [], device = '', writtenAtMs } = record
+  const { folders = [], device, writtenAtMs } = record
   const setAside = folders.map((folder) => [folder, join(paths.directory, folder)] as const)
-  if (!writtenAtMs) return setAside
-
-  const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
-  return [...setAside, [dataFolder, isDirectory ? device : paths.data]]
+  return writtenAtMs ? [...setAside, [dataFolder, dataPathOf(paths, device)]] : setAside
 }
 
 /**

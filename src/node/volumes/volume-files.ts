@@ -138,3 +138,9 @@ export const unlessMissing =
 /** Whether there is an entry at a path. It does not follow a link. */
 export const exists = async (path: string): Promise<boolean> =>
   (await lstat(path).catch(unlessMissing(null))) !== null
+
+/** Returns the folder that has a volume's data: its `device` if that is a folder, or else `_data`. */
+export function dataPathOf({ data }: VolumePaths, device = ''): string {
+  const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
+  return isDirectory ? device : data
+}

@@ -8,7 +8,7 @@ import { isKeptFolder, maxUnaskedBytes } from '#model/volumes/kept-folders.ts'
 import { runCopyProgram } from '../copy/programs.ts'
 import { measureDisk } from './measure-disk.ts'
 import { CopyTimes } from './copy-times.ts'
-import { volumePaths } from './volume-files.ts'
+import { dataPathOf, volumePaths } from './volume-files.ts'
 
 /** A volume of this node. */
 export interface NamedRecord {
@@ -312,7 +312,5 @@ export async function measureVolumes(
   return folders.map((folder) => sizes.get(folder) ?? null)
 }
 
-function folderOf(dataRoot: string, name: string, { device = '' }: VolumeRecord): string {
-  const isDirectory = device.startsWith('/') && !device.startsWith('/dev/')
-  return isDirectory ? device : volumePaths(dataRoot, name).data
-}
+const folderOf = (dataRoot: string, name: string, { device }: VolumeRecord): string =>
+  dataPathOf(volumePaths(dataRoot, name), device)
