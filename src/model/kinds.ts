@@ -120,6 +120,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
     'private',
     'internal',
   ],
+  'image-set': ['hidden', 'added', 'no-events', 'unwatched', 'private', 'internal'],
   receiver: ['hidden', 'added', 'no-events', 'unwatched', 'private', 'audited'],
   alerts: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   'edge-keys': [saved(reduceEdgeKey), 'omitted', 'no-events', 'unwatched', 'private', 'audited'],

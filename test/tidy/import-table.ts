@@ -92,6 +92,7 @@ export const modelOrder: readonly (string | readonly string[])[] = [
   'json-equal.ts',
   'list-delta.ts',
   'task-addresses.ts',
+  'transactions.ts',
   'host-traits.ts',
   'remedies.ts',
   'node-errors.ts',

@@ -19,6 +19,7 @@ import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import type { BackupReport } from '#model/responses/backups.ts'
 import { servicesInStack } from '#model/service.ts'
+import { splitIfTooLarge } from '#model/transactions.ts'
 import { stackNamedBy } from '#model/volumes/stack-restore.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
@@ -160,7 +161,7 @@ export async function requestRun(
         ? withBackupRequest(body)
         : withRequest(acceptsSize ? withAcceptedSize(body) : body, action)
     const changes = ready.flatMap(({ subject }) => putRepository(subject, requested(subject.body)))
-    if (changes.length > 0) await context.write(changes)
+    for (const batch of splitIfTooLarge(changes)) await context.write(batch)
     return affected.map(({ report }) => report)
   })
   sendJson(request, 202, reports)

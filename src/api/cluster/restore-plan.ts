@@ -9,6 +9,7 @@ import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { isInternalKind, kindsWhere } from '#model/kinds.ts'
 import { serviceClaims, serviceView, servingOf } from '#model/service.ts'
+import { splitIntoBatches } from '#model/transactions.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
@@ -16,9 +17,6 @@ import type { ClusterSnapshot } from './snapshot-file.ts'
 export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored')
 
 const addedKinds = kindsWhere(({ snapshot }) => snapshot === 'added')
-
-const maxBatchChanges = 256
-const maxBatchBytes = 512 * 1024
 
 /** The writes of a restore, and the names of the objects that are reported to the operator. */
 export interface RestorePlan {
@@ -258,22 +256,4 @@ function restoreSettings(existing: StoredObject, saved: NewObject, isSameCluster
 function nameOfNode(object: NewObject): string {
   const { Spec, Description } = typedBody('node', object)
   return Spec.Name || Description.Hostname || object.id
-}
-
-/** Splits changes into transactions that fit a Raft entry. */
-export function splitIntoBatches(changes: readonly Change[]): Change[][] {
-  const batches: Change[][] = []
-  let bytes = Infinity
-  for (const change of changes) {
-    const length = Buffer.byteLength(JSON.stringify(change))
-    const isFull =
-      (batches.at(-1)?.length ?? 0) >= maxBatchChanges || bytes + length > maxBatchBytes
-    if (isFull) {
-      batches.push([])
-      bytes = 0
-    }
-    batches.at(-1)?.push(change)
-    bytes += length
-  }
-  return batches
 }

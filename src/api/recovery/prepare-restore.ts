@@ -1,6 +1,11 @@
 // Turns the copies that were chosen for the volumes of one task into a plan, and into their new bodies.
 import { generateId } from '#mesh/base/ids.ts'
-import { changedImagesOf, imagesOfBackup, type ChangedImage } from '#model/backup/image-sets.ts'
+import {
+  changedImagesOf,
+  imagesOfBackup,
+  imagesOfSetAside,
+  type ChangedImage,
+} from '#model/backup/image-sets.ts'
 import { hasFolder, repositoriesOf, type ImageSet } from '#model/backup/repository.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeView } from '#model/node.ts'
@@ -265,15 +270,15 @@ function changedImagesSince(
   { catalog }: ClusterView,
   sources: readonly RestoreSource[],
 ): ChangedImage[] {
-  const images = sources.flatMap((source) => Object.entries(imagesOfSource(catalog, source)))
-  return changedImagesOf(catalog, Object.fromEntries(images))
+  const sets = new Set(sources.map((source) => imagesOfSource(catalog, source)))
+  return changedImagesOf(catalog, Object.fromEntries([...sets].flatMap((it) => Object.entries(it))))
 }
 
 function imagesOfSource(catalog: ClusterView['catalog'], source: RestoreSource): ImageSet {
   if (source.kind === 'empty') return {}
   if (source.kind === 'copy') {
     const { SetAside } = source.owner.body
-    return SetAside?.Folder === source.copy.Folder ? SetAside.Images : {}
+    return SetAside?.Folder === source.copy.Folder ? imagesOfSetAside(catalog, SetAside) : {}
   }
 
   const { Target, Repository, Snapshot, TakenAt } = source.backup
@@ -282,5 +287,5 @@ function imagesOfSource(catalog: ClusterView['catalog'], source: RestoreSource):
   )
   const sharing = repository?.Backups.filter(({ ID }) => Snapshot.startsWith(ID)) ?? []
   const backup = sharing.find(({ AtMs }) => AtMs <= Date.parse(TakenAt)) ?? sharing[0]
-  return repository && backup ? imagesOfBackup(repository, backup) : {}
+  return repository && backup ? imagesOfBackup(catalog, repository, backup) : {}
 }

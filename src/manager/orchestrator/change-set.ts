@@ -5,6 +5,8 @@ import type { Random } from '#mesh/base/random.ts'
 import { byCreation } from '#mesh/catalog/object-groups.ts'
 import type { CatalogReader, Change, StoredObject } from '#mesh/catalog/types.ts'
 import { Allocator, type AddressCursors } from '../allocator/allocator.ts'
+import { createImageSet } from '#model/backup/image-sets.ts'
+import type { ImageSet } from '#model/backup/repository.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { deleteChange, newObject, putChange, toJson } from '#model/catalog-object.ts'
 import type { Node, Service, Task } from '#model/docker.ts'
@@ -97,6 +99,7 @@ export class ChangeSet {
   readonly #traffic = new Map<string, TrafficState>()
   /** The restore points that were edited, by owner. A deleted one is null. */
   readonly #restorePoints = new Map<string, RestorePoint | null>()
+  readonly #imageSets: Change[] = []
   readonly #timers = new Map<string | null, number>()
   readonly #dependencies = new Map<string, Set<Dependency>>()
   #isTruncated = false
@@ -340,6 +343,13 @@ export class ChangeSet {
     this.#restorePoints.set(owner, point)
   }
 
+  /** Stores a set of images, and returns its id. */
+  addImageSet(images: ImageSet): string {
+    const id = generateId(this.random)
+    this.#imageSets.push(createImageSet(id, images))
+    return id
+  }
+
   /**
    * Returns the earliest changes that fit in one transaction. The next pass finds the rest again.
    */
@@ -363,6 +373,7 @@ export class ChangeSet {
       yield storeRestorePoint(this.catalog, owner, point)
     }
     yield* this.allocator.changes()
+    yield* this.#imageSets
     yield* this.volumes.changes()
     // No task of a canary may be stored before the state that limits its share.
     for (const [id, state] of this.#traffic) yield storeTrafficState(this.catalog, id, state)

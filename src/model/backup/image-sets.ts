@@ -1,5 +1,7 @@
-// The images that ran when a backup was taken. Data and the code that wrote it belong together.
-import type { CatalogReader } from '#mesh/catalog/types.ts'
+// The `image-set` kind: the images that ran when a backup was taken. Data and the code that wrote it belong
+// together. All volumes of a stack, and all backups between two releases, share one set.
+import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { deleteChange, getBody, newObject, typedBody } from '../catalog-object.ts'
 import { isJob } from '../jobs/job.ts'
 import { scheduleOf } from '../labels/schedule-labels.ts'
 import {
@@ -10,10 +12,26 @@ import {
   type ServiceView,
 } from '../service.ts'
 import { jsonEqual } from '../json-equal.ts'
-import type { Backup, BackupRepository, ImageSet } from './repository.ts'
+import {
+  repositoriesOf,
+  type Backup,
+  type BackupRepository,
+  type BackupRun,
+  type ImageSet,
+} from './repository.ts'
 
-/** Most images that one repository remembers. Bounded, because the repository must fit into a Raft entry. */
+const imageSetKind = 'image-set'
+
+declare module '../catalog-object.ts' {
+  interface BodyByKind {
+    readonly [imageSetKind]: { readonly Images: ImageSet }
+  }
+}
+
+/** Most images in one set. It must fit into a Raft entry. */
 const maxImages = 1000
+/** Age below which a set stays without a user. A recovery adds the sets before the repositories. */
+const minLifetimeMs = 24 * 3_600_000
 
 /**
  * Returns the images of the services that use a volume, and of the rest of their stacks, because an
@@ -30,31 +48,83 @@ export function imageSetOf(catalog: CatalogReader, users: readonly ServiceView[]
   )
 }
 
-/** Notes the images of a repository's newest backup, and forgets the sets that no backup names. */
-export function withImageSet(
-  { ImageSets: known = {}, ...repository }: BackupRepository,
-  images: ImageSet,
-): BackupRepository {
-  const [added, ...earlier] = repository.Backups
-  if (added === undefined) return repository
-  const key = Object.keys(known).find((it) => jsonEqual(known[it], images)) ?? added.ID
-  const Backups = [{ ...added, ImageSet: key }, ...earlier]
+/** Builds the change that stores a set. */
+export const createImageSet = (id: string, Images: ImageSet): Change => ({
+  kind: 'create',
+  object: newObject(imageSetKind, id, { Images }),
+})
 
-  const ImageSets: Record<string, ImageSet> = {}
-  let count = 0
-  for (const name of new Set(Backups.flatMap(({ ImageSet }) => ImageSet ?? []))) {
-    const set = name === key ? images : (known[name] ?? {})
-    count += Object.keys(set).length
-    if (count <= maxImages) ImageSets[name] = set
+/** Gives ids to the sets of one run, and collects those that the catalog lacks. */
+export class ImageSetIds {
+  readonly changes: Change[] = []
+  readonly #catalog: CatalogReader
+  readonly #runId: string
+  readonly #used: { readonly id: string; readonly images: ImageSet }[] = []
+
+  constructor(catalog: CatalogReader, runId: string) {
+    this.#catalog = catalog
+    this.#runId = runId
   }
-  return { ...repository, Backups, ImageSets }
+
+  idOf(images: ImageSet): string {
+    const used = this.#used.find((it) => jsonEqual(it.images, images))
+    if (used !== undefined) return used.id
+
+    const stored = this.#catalog
+      .list(imageSetKind)
+      .findLast((it) => jsonEqual(typedBody(imageSetKind, it).Images, images))
+    const id = stored?.id ?? `${this.#runId}.${this.#used.length}`
+    if (stored === undefined) this.changes.push(createImageSet(id, images))
+    this.#used.push({ id, images })
+    return id
+  }
 }
 
-/** Returns the images of a backup. There are none if an earlier release of meshd took it. */
+/** Returns the changes that delete the sets which no backup, run or volume names. */
+export function deleteUnusedImageSets(catalog: CatalogReader, nowMs: number): Change[] {
+  const old = catalog.list(imageSetKind).filter((it) => nowMs - it.createdAtMs > minLifetimeMs)
+  if (old.length === 0) return []
+
+  const used = new Set(
+    catalog.list('volume').map((it) => typedBody('volume', it).SetAside?.ImageSet),
+  )
+  for (const { Backups, Run } of repositoriesOf(catalog)) {
+    used.add(Run?.ImageSet)
+    for (const { ImageSet } of Backups) used.add(ImageSet)
+  }
+  return old.flatMap(({ id, version }) =>
+    used.has(id) ? [] : deleteChange(imageSetKind, id, version),
+  )
+}
+
+/** Gives a repository's newest backup the images of its run, and forgets the sets of 1.3 that no backup names. */
+export function withImagesOfRun(
+  { ImageSets: known, ...repository }: BackupRepository,
+  { ID, Images, ImageSet = Images && ID }: BackupRun,
+): BackupRepository {
+  const Backups = repository.Backups.map((it, index) =>
+    index === 0 && ImageSet !== undefined ? { ...it, ImageSet } : it,
+  )
+  const own = Object.entries({ ...known, ...(Images && { [ID]: Images }) }).filter(([id]) =>
+    Backups.some((it) => it.ImageSet === id),
+  )
+  return { ...repository, Backups, ...(own.length > 0 && { ImageSets: Object.fromEntries(own) }) }
+}
+
+const noImages: ImageSet = {}
+
+/** Returns the images of a backup. There are none if a release before 1.3 took it. */
 export const imagesOfBackup = (
+  catalog: CatalogReader,
   { ImageSets }: BackupRepository,
   { ImageSet = '' }: Backup,
-): ImageSet => ImageSets?.[ImageSet] ?? {}
+): ImageSet => getBody(catalog, imageSetKind, ImageSet)?.Images ?? ImageSets?.[ImageSet] ?? noImages
+
+/** Returns the images that wrote the data which a rollback has set aside. */
+export const imagesOfSetAside = (
+  catalog: CatalogReader,
+  { ImageSet = '', Images }: Pick<BackupRun, 'ImageSet' | 'Images'>,
+): ImageSet => getBody(catalog, imageSetKind, ImageSet)?.Images ?? Images ?? noImages
 
 /** A service whose image is no longer that of a backup. */
 export interface ChangedImage {

@@ -101,7 +101,7 @@ export interface Backup {
   readonly IsSpared?: true
   /** A person or a deploy asked for it, so it stays for some days whatever follows. */
   readonly IsRequested?: true
-  /** The key of its images in `BackupRepository.ImageSets`. */
+  /** The id of its images; see `image-sets.ts`. */
   readonly ImageSet?: string
 }
 
@@ -183,8 +183,12 @@ export interface BackupRun {
     readonly IsWaking?: true
   }
   readonly Checks?: readonly TrialCheck[]
-  /** The images that ran when a backup began. */
+  /** The id of the images that ran when a backup began. */
+  readonly ImageSet?: string
+  /** Those images themselves, in a run that 1.3 has started. */
   readonly Images?: ImageSet
+  /** The leader is still adding volumes to the run, so its node must not begin. See `start-runs.ts`. */
+  readonly IsPending?: true
   /** The restore point whose copy the backup stores in place of the present data, and when that was finished. */
   readonly RestorePoint?: { readonly ID: string; readonly AtMs: number }
 }
@@ -298,7 +302,7 @@ export interface BackupRepository {
   readonly StateDigest?: number
   /** The containers that could write to the data during the last backup, because they are no tasks. */
   readonly UnpausedWriters?: readonly string[]
-  /** The images of the backups. Many backups have the same; see `image-sets.ts`. */
+  /** The images of the backups that 1.3 has taken, by their `ImageSet`. */
   readonly ImageSets?: Readonly<Record<string, ImageSet>>
   /** The next backup is one that a person or a deploy has asked for. */
   readonly IsNextRequested?: true

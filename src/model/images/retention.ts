@@ -54,9 +54,10 @@ export function imageUsersOf(
 
 /** Lists the images that a service needs, or that ran when a listed backup or a restore point was made. Backups hold these. */
 export function neededImagesOf(catalog: CatalogReader): PushedImage[] {
-  const ofBackups = repositoriesOf(catalog).flatMap((repository) =>
-    repository.Backups.flatMap((backup) => Object.values(imagesOfBackup(repository, backup))),
+  const sets = repositoriesOf(catalog).flatMap((repository) =>
+    repository.Backups.map((backup) => imagesOfBackup(catalog, repository, backup)),
   )
+  const ofBackups = [...new Set(sets)].flatMap((images) => Object.values(images))
   const ofRestorePoints = catalog
     .list(restorePointKind)
     .flatMap((object) => Object.values(typedBody(restorePointKind, object).Specs))

@@ -67,8 +67,14 @@ export interface Volume extends OperationFields {
    * the home, and has no marker.
    */
   readonly SharedInEpoch?: number
-  /** The folder in which the last rollback has set the data aside, and by service the images that wrote that data. */
-  readonly SetAside?: { readonly Folder: string; readonly Images: Readonly<Record<string, string>> }
+  /** The folder in which the last rollback has set the data aside. */
+  readonly SetAside?: {
+    readonly Folder: string
+    /** The id of the images that wrote that data; see `backup/image-sets.ts`. */
+    readonly ImageSet?: string
+    /** Those images themselves, after a rollback by 1.3. */
+    readonly Images?: Readonly<Record<string, string>>
+  }
 }
 
 declare module '../catalog-object.ts' {

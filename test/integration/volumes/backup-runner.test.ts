@@ -16,11 +16,15 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import type { Clock } from '#mesh/base/clock.ts'
 import { silentLog } from '#mesh/base/log.ts'
-import type { BackupAction, BackupOutcome } from '#model/backup/repository.ts'
+import {
+  updateRepository,
+  type BackupAction,
+  type BackupOutcome,
+} from '#model/backup/repository.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { Restic, ResticSnapshot, ResticSource } from '#node/backup/restic.ts'
@@ -205,6 +209,29 @@ test('a backup has what the task wrote until its pause, and none counts after an
   Object.assign(home.task, { isThawedEarly: false, onPause: () => (home.task.isPaused = false) })
   assert.match((await home.run()).Error ?? '', /started or stopped during the copy/)
   assert.deepEqual(home.contents(), ['final'])
+})
+
+test('a pending run begins only when the leader releases it', async () => {
+  await using home = await startHome()
+  const { cluster } = home
+  cluster.settle()
+  const repository = cluster.repository('data')
+  const Run = {
+    ID: 'large',
+    Action: 'backup',
+    Node: cluster.node(1),
+    StartedAtMs: cluster.nowMs,
+    Folder: repository.Name,
+    IsPending: true,
+  } as const
+  cluster.mesh.apply([updateRepository(cluster.catalog, { ...repository, Run })])
+  await sleep(300)
+  assert.deepEqual([home.task.pauses, cluster.running], [0, ['backup data']])
+
+  cluster.settle()
+  await waitFor('the run ends', () => cluster.running.length === 0)
+  assert.equal(cluster.repository('data').Outcomes.backup?.RunID, 'large')
+  assert.equal(home.contents().length, 1)
 })
 
 for (const [schedule, keepsCopy] of [

@@ -5,6 +5,7 @@ import { withBackupRequest, withRequest } from '#manager/backup/planning/runs.ts
 import { backupReportsOf } from '#manager/backup/planning/status.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { maxTransactionBytes } from '#mesh/wire/transaction.ts'
 import { backupSubjectsOf, putRepository } from '#model/backup/planning/coverage.ts'
 import { planGrants } from '#model/backup/planning/grants.ts'
 import { repositoriesOf, type BackupAction } from '#model/backup/repository.ts'
@@ -119,24 +120,28 @@ export class BackupCluster {
     this.settle()
   }
 
+  /** The transactions of the leader's next pass. */
+  plan(): Change[][] {
+    const grants = planGrants(this.catalog, (password, name) => `${password.length}-${name}`)
+    return [
+      ...grants.map((it) => [it]),
+      ...planBackups({
+        catalog: this.catalog,
+        leader: this.node(this.leader),
+        nowMs: this.nowMs,
+        leadsSinceMs: 0,
+        recordOf: (node, key) => this.records.get(`${node} ${key}`),
+        hasRecordsOf: () => this.hasRecords,
+        newRunId: () => `run${++this.#runCount}`,
+      }),
+    ]
+  }
+
   /** Lets time pass, and then the leader work until it has nothing to write. */
   settle(elapsedMs = 0): void {
     this.nowMs += elapsedMs
     for (let pass = 0; pass < 10; pass++) {
-      const transactions = [
-        ...planGrants(this.catalog, (password, name) => `${password.length}-${name}`).map((it) => [
-          it,
-        ]),
-        ...planBackups({
-          catalog: this.catalog,
-          leader: this.node(this.leader),
-          nowMs: this.nowMs,
-          leadsSinceMs: 0,
-          recordOf: (node, key) => this.records.get(`${node} ${key}`),
-          hasRecordsOf: () => this.hasRecords,
-          newRunId: () => `run${++this.#runCount}`,
-        }),
-      ]
+      const transactions = this.plan()
       if (transactions.length === 0) return
       for (const changes of transactions) this.#apply(changes)
     }
@@ -175,6 +180,7 @@ export class BackupCluster {
   }
 
   #apply(changes: readonly Change[]): void {
+    assert.ok(JSON.stringify(changes).length < maxTransactionBytes, 'Raft takes the transaction')
     if (changes.length > 0) assert.equal(this.mesh.apply(changes).kind, 'applied')
   }
 }

@@ -2,7 +2,7 @@
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nextBackupMs, type BackupSubject } from '#model/backup/planning/coverage.ts'
-import { withImageSet } from '#model/backup/image-sets.ts'
+import { withImagesOfRun } from '#model/backup/image-sets.ts'
 import {
   folderOf,
   isShrunken,
@@ -168,7 +168,7 @@ function afterReport(
   const isKnown = body.Backups.some((it) => it.ID === ID) || body.Expired?.includes(ID) === true
   if (run.Action !== 'backup' || isKnown !== isUnchanged) return end(invalid)
 
-  const { Dump: _dump, Images: _images, ...step } = run
+  const { Dump: _dump, ImageSet: _set, Images: _images, ...step } = run
   const pruning = (Pruning: NonNullable<BackupRun['Pruning']>) => ({
     ...step,
     Node: leader,
@@ -194,7 +194,7 @@ function withReportedBackup(
   { catalog, nowMs }: BackupPlanInput,
 ): BackupRepository {
   const { IsNextRequested, UnpausedWriters: _former, ...body } = subject.body
-  const { Folder, Dump, Shared, Images, RestorePoint, Instant } = run
+  const { Folder, Dump, Shared, RestorePoint, Instant } = run
   const ofRun = {
     AtMs: RestorePoint?.AtMs ?? Instant?.AtMs ?? Math.min(Math.max(AtMs, run.StartedAtMs), nowMs),
     ...(Shared && { Run: Shared }),
@@ -224,7 +224,7 @@ function withReportedBackup(
     // A request that came during this run is still open.
     ...(IsNextRequested && body.Requested?.includes('backup') && { IsNextRequested }),
   }
-  return Images ? withImageSet(next, Images) : next
+  return withImagesOfRun(next, run)
 }
 
 /** Whether a backup is followed by a pruning: the first of a day, one that a person has asked for, and one after trouble. */

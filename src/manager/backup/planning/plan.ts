@@ -1,5 +1,6 @@
 // The leader's pass over the backups: it ends runs, keeps schedules and holds, and then starts what is due.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { deleteUnusedImageSets } from '#model/backup/image-sets.ts'
 import {
   backupScheduleOf,
   backupSubjectsOf,
@@ -17,10 +18,11 @@ import { runRecordKey } from '#model/backup/run-record.ts'
 import { planStoreNodes } from '#model/backup/store-node.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { correctedDueMs } from '#model/labels/schedule-labels.ts'
+import { splitIfTooLarge, splitIntoBatches } from '#model/transactions.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { endRestores, withEndedRun, withRepeats } from './end-runs.ts'
 import { minuteMs, recordOfRun, withRequest, type BackupPlanInput } from './runs.ts'
-import { startRuns, trialDueMs } from './start-runs.ts'
+import { startRuns, trialDueMs, withReleasedRun } from './start-runs.ts'
 import { changedStateDueMs, isStateDue, staysRequested } from './state-backups.ts'
 
 /** Delay of a repository's first backup. It lets the operator read what a new target will pause. */
@@ -44,14 +46,17 @@ export function planBackups(input: BackupPlanInput): Change[][] {
     const isStateWanted =
       !subject.volume &&
       (isStateDue(subject, subjects, hasStored) || staysRequested(subject, subjects))
-    const afterRun = withEndedRun(subject, input)
+    const afterRun = withReleasedRun(withEndedRun(subject, input))
     const body = withNextTime(subject, withRepeats(subject, afterRun, input), input)
     return putRepository(subject, isStateWanted ? withRequest(body, 'backup') : body)
   })
 
   const changes = [...updates.flat(), ...settleOrphans(subjects, input), ...updateHolds(input)]
-  if (changes.length === 0) return [...setInstants(subjects, input), ...startRuns(subjects, input)]
-  return [...Map.groupBy(changes, (_, index) => index >> 5).values()]
+  if (changes.length > 0) return splitIntoBatches(changes)
+
+  const unused = deleteUnusedImageSets(input.catalog, input.nowMs)
+  if (unused.length > 0) return splitIntoBatches(unused)
+  return [...setInstants(subjects, input), ...startRuns(subjects, input)]
 }
 
 const isBusy = ({ Run, Restore, Requested, Interruptions }: BackupRepository): boolean =>
@@ -112,6 +117,7 @@ function setInstants(
         putRepository(subject, { ...subject.body, Run: { ...Run, Instant: { AtMs: nowMs } } }),
       ),
     )
+    .flatMap(splitIfTooLarge)
 }
 
 /**

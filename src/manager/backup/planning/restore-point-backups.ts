@@ -7,7 +7,9 @@ import { serviceByName } from '#model/service.ts'
 import { restorePointsOf, type RestorePoint } from '#model/volumes/restore-point.ts'
 
 /** What a run needs to store a restore point. */
-export type RestorePointRun = Required<Pick<BackupRun, 'RestorePoint' | 'Images'>>
+export interface RestorePointRun extends Required<Pick<BackupRun, 'RestorePoint'>> {
+  readonly images: ImageSet
+}
 
 /**
  * Plans the backup of a subject's copy in a restore point, if one is due. Each target gets one attempt.
@@ -33,7 +35,7 @@ export function planRestorePointRun(
   // A restore takes the last backup by default, so that must have the newest data.
   const { Id: ID, FinishedAtMs: AtMs = 0 } = point
   if (AtMs <= Math.max(stored.createdAtMs, body.Backups[0]?.AtMs ?? 0)) return undefined
-  return { RestorePoint: { ID, AtMs }, Images: imagesBefore(point, subject, catalog) }
+  return { RestorePoint: { ID, AtMs }, images: imagesBefore(point, subject, catalog) }
 }
 
 /** Returns the images that ran on the data of a restore point. */

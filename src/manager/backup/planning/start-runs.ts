@@ -9,7 +9,7 @@ import {
   putRepository,
   type BackupSubject,
 } from '#model/backup/planning/coverage.ts'
-import { imageSetOf } from '#model/backup/image-sets.ts'
+import { imageSetOf, ImageSetIds } from '#model/backup/image-sets.ts'
 import {
   folderOf,
   trialSettings,
@@ -24,6 +24,7 @@ import { runRecordKey } from '#model/backup/run-record.ts'
 import { targetKind } from '#model/backup/target.ts'
 import { backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { containerOptionsOf } from '#model/labels/container-options.ts'
+import { fitsOneTransaction, splitIntoBatches } from '#model/transactions.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import type { VolumeUse } from '#model/volumes/users.ts'
 import { planDumps, resultWithoutDump } from './dumps.ts'
@@ -98,7 +99,7 @@ function dueRunsOf(subject: BackupSubject, nowMs: number): DueRun[] {
 }
 
 /**
- * Returns a transaction for each due run that can start now. A node performs one run at a time, so
+ * Returns the transactions of each due run that can start now. A node performs one run at a time, so
  * only one run can create a repository. The same holds for a service, so that its replicas are not
  * paused together, unless a run has lasted for longer than its turn.
  */
@@ -165,11 +166,49 @@ export function startRuns(subjects: readonly BackupSubject[], input: BackupPlanI
 
     const ID = input.newRunId()
     const runOf = (it: BackupSubject): NewRun => ({ ID, Node: nodeOf(it), StartedAtMs: nowMs })
-    const start = { input, subjects, groups, runOf }
-    if (action === 'backup') return [startBackups(group, start)]
-    if (action === 'verify') return [group.flatMap((it) => startTrial(it, runOf(it)))]
-    return [group.flatMap((it) => startCopyRun(it, copyRuns.get(it), start))]
+    const start = { input, subjects, groups, runOf, imageSets: new ImageSetIds(catalog, ID) }
+    if (action === 'backup') return startBackups(group, start)
+    const begin = (it: BackupSubject): BackupRepository =>
+      action === 'verify' ? beginTrial(it, runOf(it)) : beginCopyRun(it, copyRuns.get(it), start)
+    const members = group.map((it): Member => [it, begin(it)])
+    return storeRun(members, start.imageSets.changes)
   })
+}
+
+/** A subject of a new run, and its repository with that run. */
+type Member = readonly [subject: BackupSubject, body: BackupRepository]
+
+/**
+ * Returns the transactions that store a run. If it is too large for one, its first member on each node is
+ * pending until the next pass, so that no node begins with only a part of its volumes.
+ *
+ * @param first - The changes that the members rely on.
+ */
+function storeRun(members: readonly Member[], first: readonly Change[]): Change[][] {
+  const changesOf = (all: readonly Member[]): Change[] => [
+    ...first,
+    ...all.flatMap(([subject, body]) => putRepository(subject, body)),
+  ]
+  const whole = changesOf(members)
+  if (fitsOneTransaction(whole)) return [whole]
+
+  const nodes = new Set<NodeId>()
+  const marked = members.map(([subject, body]): Member => {
+    if (body.Run === undefined || nodes.has(body.Run.Node)) return [subject, body]
+    nodes.add(body.Run.Node)
+    return [subject, { ...body, Run: { ...body.Run, IsPending: true } }]
+  })
+  return splitIntoBatches(changesOf(marked))
+}
+
+/**
+ * Lets a pending run begin. If the leader was lost while it stored the run, some volumes are missing. The run
+ * is then incomplete, and they stay due.
+ */
+export function withReleasedRun(body: BackupRepository): BackupRepository {
+  if (body.Run?.IsPending === undefined) return body
+  const { IsPending: _ended, ...Run } = body.Run
+  return { ...body, Run }
 }
 
 type NewRun = Pick<BackupRun, 'ID' | 'Node' | 'StartedAtMs'>
@@ -180,6 +219,7 @@ interface RunStart {
   readonly subjects: readonly BackupSubject[]
   readonly groups: RunGroups
   readonly runOf: (member: BackupSubject) => NewRun
+  readonly imageSets: ImageSetIds
 }
 
 function withoutRequest(
@@ -190,17 +230,14 @@ function withoutRequest(
   return Requested.length > 0 ? { ...body, Requested } : body
 }
 
-function startTrial(subject: BackupSubject, run: NewRun): Change[] {
+function beginTrial(subject: BackupSubject, run: NewRun): BackupRepository {
   const body = withoutRequest(subject.body, 'verify')
   const Folder = folderOf(body, body.Backups[0])
-  return putRepository(subject, {
-    ...body,
-    Run: { ...run, Action: 'verify', Folder, ...checksOf(subject) },
-  })
+  return { ...body, Run: { ...run, Action: 'verify', Folder, ...checksOf(subject) } }
 }
 
-function startBackups(group: readonly BackupSubject[], start: RunStart): Change[] {
-  const { input, groups, runOf } = start
+function startBackups(group: readonly BackupSubject[], start: RunStart): Change[][] {
+  const { input, groups, runOf, imageSets } = start
   const { catalog, nowMs } = input
   const { dumps, wakes } = planDumps(group, catalog, nowMs)
   const hasSeveralNodes = new Set(group.map((it) => runOf(it).Node)).size > 1
@@ -222,7 +259,7 @@ function startBackups(group: readonly BackupSubject[], start: RunStart): Change[
     const users = member.users.map(({ service }) => service)
     const Run: BackupRun = {
       ...run,
-      ...(users.length > 0 && { Images: imageSetOf(catalog, users) }),
+      ...(users.length > 0 && { ImageSet: imageSets.idOf(imageSetOf(catalog, users)) }),
       ...(Dump && { Dump }),
       ...limitOf(member, catalog),
       ...(groups.isAtInstant(member) && {
@@ -235,7 +272,8 @@ function startBackups(group: readonly BackupSubject[], start: RunStart): Change[
     const isRequested = groups.ofRun(member).some((it) => it.body.IsNextRequested)
     return { ...body, ...(isRequested && { IsNextRequested: true }), Run }
   }
-  return [...group.flatMap((it) => putRepository(it, begin(it))), ...wakes]
+  const members = group.map((it): Member => [it, begin(it)])
+  return storeRun(members, [...imageSets.changes, ...wakes])
 }
 
 const limitOf = (
@@ -290,23 +328,25 @@ function isInTurn({ volume, body }: BackupSubject, { nowMs, recordOf }: BackupPl
   return !isUploading && !hasHadTurn(Run, nowMs, maxReplicaTurnMs)
 }
 
-/** Starts the run that stores a subject's copy in a restore point. */
-function startCopyRun(
+/** Returns a subject's repository with the run that stores its copy in a restore point. */
+function beginCopyRun(
   subject: BackupSubject,
   planned: RestorePointRun | undefined,
   start: RunStart,
-): Change[] {
-  if (planned === undefined) return []
-  const { ID } = planned.RestorePoint
+): BackupRepository {
+  if (planned === undefined) return subject.body
+  const { RestorePoint, images } = planned
+  const { ID } = RestorePoint
   const Run: BackupRun = {
     ...start.runOf(subject),
-    ...planned,
+    RestorePoint,
+    ImageSet: start.imageSets.idOf(images),
     Action: 'backup',
     Folder: subject.folder,
     ...limitOf(subject, start.input.catalog),
     ...(start.groups.isAtInstant(subject) && sharingOf(subject, ID, start)),
   }
-  return putRepository(subject, { ...subject.body, LastRestorePoint: ID, Run })
+  return { ...subject.body, LastRestorePoint: ID, Run }
 }
 
 /**

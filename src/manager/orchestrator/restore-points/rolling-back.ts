@@ -160,7 +160,8 @@ function commit(pass: OwnerPass): RestorePoint {
   const Reason = findReturnObstacle(point, services, changeSet)
   if (Reason !== null) return giveUp(pass, { Reason })
 
-  const SetAside = { Folder: Rollback.Folder, Images: imageSetOf(changeSet.catalog, services) }
+  const ImageSet = changeSet.addImageSet(imageSetOf(changeSet.catalog, services))
+  const SetAside = { Folder: Rollback.Folder, ImageSet }
   for (const volume of point.Volumes.flatMap(({ ID }) => changeSet.volumes.get(ID) ?? [])) {
     changeSet.volumes.replace(volume, { ...volume.body, SetAside })
   }

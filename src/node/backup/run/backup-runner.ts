@@ -96,7 +96,10 @@ export class BackupRunner implements AsyncDisposable {
       for (const key of keys) node.publish(key, null)
       this.#runs.delete(id)
     }
-    for (const [id, group] of wanted) if (!this.#runs.has(id)) this.#enqueue(id, group)
+    for (const [id, group] of wanted) {
+      const isPending = group.some(({ Run }) => Run.IsPending)
+      if (!isPending && !this.#runs.has(id)) this.#enqueue(id, group)
+    }
 
     if (this.#copies.hasAbandoned && !this.#queues.has(volumeQueue)) {
       this.#append(volumeQueue, () => this.#copies.removeAbandoned())

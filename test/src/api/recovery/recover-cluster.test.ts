@@ -4,7 +4,7 @@ import { nodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { encodeSnapshot, takeSnapshot } from '#api/cluster/snapshot-file.ts'
 import { obstacleOf } from '#manager/backup/planning/runs.ts'
-import { withImageSet } from '#model/backup/image-sets.ts'
+import { createImageSet } from '#model/backup/image-sets.ts'
 import { backupSubjectsOf } from '#model/backup/planning/coverage.ts'
 import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
 import { mountRepositoryName, volumeOfMount } from '#model/backup/planning/included-mounts.ts'
@@ -231,8 +231,11 @@ test('a service whose image has changed since the backup returns to that image b
   await using cluster = await loseCluster(async (lost) => {
     const { catalog } = lost.api.mesh.view()
     const [repository = assert.fail()] = repositoriesOf(catalog)
-    const backedUp = { ...repository, Backups: [toBackup(snapshotOf('b', 3))] }
-    lost.api.mesh.apply([updateRepository(catalog, withImageSet(backedUp, { db: 'earlier:1' }))])
+    const Backups = [{ ...toBackup(snapshotOf('b', 3)), ImageSet: 'set' }]
+    lost.api.mesh.apply([
+      createImageSet('set', { db: 'earlier:1' }),
+      updateRepository(catalog, { ...repository, Backups }),
+    ])
   })
   cluster.targets.set(`${Address}/volume-data-data0000`, [snapshotOf('b', 3)])
   const stateOfService = () =>

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { withImageSet } from '#model/backup/image-sets.ts'
+import { createImageSet } from '#model/backup/image-sets.ts'
 import { repositoriesOf, updateRepository } from '#model/backup/repository.ts'
 import { deleteChange } from '#model/catalog-object.ts'
 import { tasksOfService } from '#model/task.ts'
@@ -393,9 +393,10 @@ test('the removal of a target lists its backups, and asks', async () => {
 async function startReleasedStack() {
   const cluster = await startStack()
   const { mesh } = cluster.api
+  mesh.apply([createImageSet('set', { app_web: 'web:1', app_db: 'app_db' })])
   for (const repository of repositoriesOf(mesh.view().catalog)) {
-    const images = { app_web: 'web:1', app_db: 'app_db' }
-    mesh.apply([updateRepository(mesh.view().catalog, withImageSet(repository, images))])
+    const Backups = repository.Backups.map((it, at) => (at === 0 ? { ...it, ImageSet: 'set' } : it))
+    mesh.apply([updateRepository(mesh.view().catalog, { ...repository, Backups })])
   }
   const web = () => serviceByName(mesh.view().catalog, 'app_web') ?? assert.fail()
   const stateOfWeb = () => `${web().template.image} ${isStopped(web().labels) ? 'stopped' : 'runs'}`

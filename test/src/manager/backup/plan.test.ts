@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { withBackupRequest } from '#manager/backup/planning/runs.ts'
-import { imagesOfBackup } from '#model/backup/image-sets.ts'
+import { createImageSet, imagesOfBackup } from '#model/backup/image-sets.ts'
 import { updateRepository } from '#model/backup/repository.ts'
 import { serviceByName } from '#model/service.ts'
 import { skippedMountsOf } from '#manager/backup/planning/gaps.ts'
@@ -77,10 +77,44 @@ test('a backup records the image that ran when it began, and whether somebody as
   )
   assert.equal(repository.IsNextRequested, undefined)
   const images = { db: serviceByName(catalog, 'db')?.template.image }
-  assert.deepEqual(Object.values(repository.ImageSets ?? {}), [images])
+  assert.equal(cluster.catalog.list('image-set').length, 1)
   for (const backup of repository.Backups) {
-    assert.deepEqual(imagesOfBackup(repository, backup), images)
+    assert.deepEqual(imagesOfBackup(cluster.catalog, repository, backup), images)
   }
+})
+
+test('the backups and the run of 1.3 keep their images, until they expire', () => {
+  const cluster = backedUp({ 'mesh.backup.keep': 'last=2' })
+  cluster.request('backup', 'data')
+  const { Run = assert.fail(), Backups, ...rest } = cluster.repository('data')
+  const { ImageSet: _new, ...run } = Run
+  cluster.mesh.apply([
+    updateRepository(cluster.catalog, {
+      ...rest,
+      Backups: Backups.map((it) => ({ ...it, ImageSet: 'first' })),
+      ImageSets: { first: { db: 'db:1' }, expired: { db: 'db:0' } },
+      Run: { ...run, Images: { db: 'db:2' } },
+    }),
+  ])
+  cluster.reportRun('data')
+
+  const repository = cluster.repository('data')
+  const images = repository.Backups.map((it) => imagesOfBackup(cluster.catalog, repository, it))
+  assert.deepEqual(images, [{ db: 'db:2' }, { db: 'db:1' }])
+  assert.equal(Object.keys(repository.ImageSets ?? {}).length, 2)
+})
+
+test('a set of images goes once it is a day old, and no backup or volume names it', () => {
+  const cluster = backedUp()
+  const sets = () => cluster.catalog.list('image-set').map(({ id }) => id)
+  const [ofBackup] = sets()
+  cluster.mesh.apply(['aside', 'unused'].map((id) => createImageSet(id, { db: id })))
+  cluster.changeVolume('data', { SetAside: { Folder: 'folder', ImageSet: 'aside' } })
+
+  cluster.settle(23 * hour)
+  assert.equal(sets().length, 3)
+  cluster.settle(2 * hour)
+  assert.deepEqual(sets().toSorted(), ['aside', ofBackup])
 })
 
 /** Stores a restore point of `db`, which ran the image `former` then. */
@@ -111,7 +145,7 @@ describe('the restore point of a deploy', () => {
     const repository = cluster.repository('data')
     const [added = assert.fail()] = repository.Backups
     assert.deepEqual(
-      [added.AtMs, added.IsRequested, imagesOfBackup(repository, added)],
+      [added.AtMs, added.IsRequested, imagesOfBackup(cluster.catalog, repository, added)],
       [FinishedAtMs, true, { db: 'former' }],
     )
     assert.deepEqual([repository.NextAtMs, cluster.running], [NextAtMs, []])

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { beginForService } from '#api/services/begin-restore-point.ts'
+import { imagesOfSetAside } from '#model/backup/image-sets.ts'
 import { updateChange } from '#model/catalog-object.ts'
 import { chooseRestorePoint } from '#model/data-rollback.ts'
 import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
@@ -63,8 +64,11 @@ test('a rollback returns code and data, and nothing runs in between', () => {
     ['restored', 'rollback_completed', undefined],
   )
 
-  const SetAside = { Folder: shop.point.Rollback?.Folder, Images: { web: 'bad', db: 'db' } }
-  for (const volume of volumesOf(shop.catalog)) assert.deepEqual(volume.body.SetAside, SetAside)
+  for (const { body: volume } of volumesOf(shop.catalog)) {
+    const { SetAside = assert.fail() } = volume
+    assert.equal(SetAside.Folder, shop.point.Rollback?.Folder)
+    assert.deepEqual(imagesOfSetAside(shop.catalog, SetAside), { web: 'bad', db: 'db' })
+  }
 })
 
 test('a rollback that cannot work is refused before a task stops', () => {
