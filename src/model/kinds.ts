@@ -129,6 +129,7 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   'renewal-info': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   'node-preset': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'stack-deploy': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
+  'reserved-names': [saved(inFull), 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   user: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'user-ca': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   fence: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],

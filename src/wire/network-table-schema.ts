@@ -75,6 +75,7 @@ const network: z.ZodType<OverlayNetwork> = z.object({
   endpoints: validItems(endpoint),
   services: validItems(service),
   guards: z.record(z.string(), validItems(grant)).exactOptional(),
+  reserved: validItems(z.object({ stack: z.string(), names: z.array(z.string()) })).exactOptional(),
 })
 
 /** Validates a `NetworkTable`. An invalid network, range, endpoint or service is left out. */

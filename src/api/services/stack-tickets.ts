@@ -3,7 +3,9 @@ import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { deleteChange, getBody, newObject, putChange } from '#model/catalog-object.ts'
+import { reservedNamesKind, type ReservedNames } from '#model/cluster/reserved-names.ts'
 import { drawTicket, stackDeployKind } from '#model/cluster/stack-ticket.ts'
+import { servicesInStack } from '#model/service.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { notFound } from '../server/api-error.ts'
 import { decode, decodeBody } from '../server/decode.ts'
@@ -15,10 +17,17 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 const keepMs = 7 * 24 * 3600_000
 const maxDeletions = 100
 
+const name = z.string().max(255)
+const namesSchema = z.strictObject({
+  Deploy: z.int(),
+  Networks: z.array(z.strictObject({ Name: name, Aliases: z.array(name) })),
+})
+
 const redemptionSchema = z.strictObject({
   Ticket: z.int(),
   Version: z.int(),
   Digest: z.string().max(128),
+  Names: namesSchema.exactOptional(),
 })
 
 /** `GET /mesh/stacks/{name}/ticket`. It stores nothing, so a deploy that fails early stops no other. */
@@ -30,7 +39,7 @@ export const getTicket: ApiHandler<'GET /mesh/stacks/{}/ticket'> = async (contex
 /** `POST /mesh/stacks/{name}/ticket`: redeems a ticket, unless a later deploy of other content has. */
 export const redeemTicket: ApiHandler<'POST /mesh/stacks/{}/ticket'> = async (context, request) => {
   context.requireManager()
-  const { Digest, ...drawn } = await decodeBody(request, redemptionSchema, 'ticket')
+  const { Digest, Names, ...drawn } = await decodeBody(request, redemptionSchema, 'ticket')
   const response = await retryOnContention(context, async ({ catalog }) => {
     const stack = stackOf(catalog, request)
     const latest = getBody(catalog, stackDeployKind, stack)
@@ -45,7 +54,8 @@ export const redeemTicket: ApiHandler<'POST /mesh/stacks/{}/ticket'> = async (co
 
     const object = newObject(stackDeployKind, stack, { Ticket, Digest, Token })
     const change = putChange(object, catalog.get(stackDeployKind, stack)?.version)
-    await context.write([change, ...deleteExpired(catalog, stack, nowMs)])
+    const ofNames = Names || !isSame ? replaceNames(catalog, stack, Names) : []
+    await context.write([change, ...ofNames, ...deleteExpired(catalog, stack, nowMs)])
     return { Token, IsContended: next.Version !== drawn.Version }
   })
   sendJson(request, 200, response)
@@ -59,9 +69,16 @@ function stackOf(catalog: CatalogReader, { reference, caller }: RequestContext):
   throw notFound('stack', stack)
 }
 
+/** Returns the changes that store the names of a stack's latest deploy, or delete those of an earlier one. */
+function replaceNames(catalog: CatalogReader, stack: string, names?: ReservedNames): Change[] {
+  const version = catalog.get(reservedNamesKind, stack)?.version
+  if (names !== undefined) return [putChange(newObject(reservedNamesKind, stack, names), version)]
+  return version === undefined ? [] : [deleteChange(reservedNamesKind, stack, version)]
+}
+
 const deleteExpired = (catalog: CatalogReader, except: string, nowMs: number): Change[] =>
-  catalog
-    .list(stackDeployKind)
+  [...catalog.list(stackDeployKind), ...catalog.list(reservedNamesKind)]
     .filter(({ id, updatedAtMs }) => id !== except && nowMs - updatedAtMs > keepMs)
+    .filter(({ kind, id }) => kind === stackDeployKind || servicesInStack(catalog, id).length === 0)
     .slice(0, maxDeletions)
     .map(({ kind, id, version }) => deleteChange(kind, id, version))

@@ -276,6 +276,9 @@ class NetworkNames {
     return this.#byStack.getOrInsertComputed(stack, () => {
       const services = this.network.services.filter((it) => it.stack === stack)
       const endpoints = this.network.endpoints.filter((it) => it.stack === stack)
+      const aliases = this.network.reserved?.find((it) => it.stack === stack)?.names ?? []
+      // A reserved name is like that of a service without tasks.
+      if (aliases.length > 0) services.push({ id: '', name: '', aliases })
       return new NetworkNames({ ...this.network, services, endpoints }, this.#self, [])
     })
   }

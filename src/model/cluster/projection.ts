@@ -18,6 +18,7 @@ import { referencesOf } from '../secrets/data-reference.ts'
 import { namespaceLabel } from '../docker.ts'
 import {
   acceptedWritersLabel,
+  deployLabel,
   imageKeysOf,
   networksOfVersions,
   serviceView,
@@ -227,7 +228,7 @@ export function reduceService(object: StoredObject, { catalog, worker }: Viewer)
   const ruleLabels = extraLabelsOf(catalog)
   const isVisible = (label: string): boolean => {
     if (isEdgeLabel(label)) return isNetworkLabel(label) || servesEdge(catalog, worker)
-    const stackLabels = [namespaceLabel, dependsOnLabel, ...writerLabels]
+    const stackLabels = [namespaceLabel, deployLabel, dependsOnLabel, ...writerLabels]
     if (label.startsWith('mesh.') || stackLabels.includes(label)) {
       return true
     }

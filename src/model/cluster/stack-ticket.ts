@@ -5,6 +5,7 @@
 // waits, so there is no lock that an interrupted deploy could leave behind.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { getBody } from '../catalog-object.ts'
+import type { ReservedNames } from './reserved-names.ts'
 
 /** The catalog kind of the latest deploy that has begun to change a stack. The id is the stack's name. */
 export const stackDeployKind = 'stack-deploy'
@@ -30,6 +31,8 @@ export interface StackTicket {
 /** A ticket with what its deploy is about to write. Deploys with equal digests share their token. */
 export interface TicketRedemption extends StackTicket {
   readonly Digest: string
+  /** Only in a second redemption, once the deploy has its number. */
+  readonly Names?: ReservedNames
 }
 
 /** The permission of a deploy to write. */

@@ -61,6 +61,7 @@ import {
   type OverlayNetwork,
 } from '#wire/tables/network-table.ts'
 import { removedServicesOf, withRemovedServices } from './removed-services.ts'
+import { withReservedNames } from './reserved-names.ts'
 import { maySleep } from './serving-tasks.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
@@ -375,11 +376,9 @@ function deriveNetwork(
   })
   const ended = [...abandoned, ...endpointsOf(true)]
   const current = { ...settings, endpoints: endpointsOf(false) }
-  return withContainers(
-    withRemovedServices(current, removed, before, body.Isolation),
-    ended,
-    context,
-  )
+  const withRemoved = withRemovedServices(current, removed, before, body.Isolation)
+  const withNames = withReservedNames(withRemoved, catalog, members.services, before)
+  return withContainers(withNames, ended, context)
 }
 
 /** Derives what the services of a network accept. A task keeps its guard after its service has left the network. */

@@ -66,6 +66,14 @@ export interface OverlayNetwork extends OverlayIdentity {
    * left on the network. Absent if no service is guarded.
    */
   readonly guards?: Readonly<Record<string, CallPolicy>>
+  /** The short names that stacks keep for services which they have not yet, or no longer. */
+  readonly reserved?: readonly StackNames[]
+}
+
+/** Names that lead a stack's tasks to no other stack. */
+export interface StackNames {
+  readonly stack: string
+  readonly names: readonly string[]
 }
 
 /** The block from which a node's engine gives addresses to stand-alone containers. */

@@ -28,7 +28,7 @@ import { rollOut } from './rollout.ts'
 import { loadStack, orFail } from './stack-files.ts'
 import { prepare, putData, readServices } from './stack-objects.ts'
 import { findSwapRisks } from './swap-risks.ts'
-import { drawTicket, redeemTicket } from './ticket.ts'
+import { drawTicket, redeemTicket, reserveNames } from './ticket.ts'
 import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
 import { withDeployNotes } from '#model/deploy-notes.ts'
@@ -96,6 +96,7 @@ export async function deployStack(
     fence,
     isContended: IsContended,
   })
+  await reserveNames(session, ticket, stack, steps)
   const isDetached = flags.isOn('detach') === true
   await rollOut(session, stack.name, steps, {
     ...wait,

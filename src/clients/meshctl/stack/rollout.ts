@@ -1,6 +1,5 @@
 // Submits the services of a plan in the order of their dependencies, and waits for them.
 import { nullIfNotFound, refusalOf, retryOutOfSequence } from '../../api-client/client-error.ts'
-import { isOlderRelease } from '#mesh/base/version-skew.ts'
 import { namespaceLabel, taskStates } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { WriteResult } from '#model/responses/objects.ts'
@@ -30,7 +29,7 @@ import {
 } from './rollout-entries.ts'
 import { findPaused, reportOutcome } from './rollout-outcome.ts'
 import { RestorePointWatch } from './restore-point-watch.ts'
-import { isOvertaken } from './ticket.ts'
+import { hasOldManager, isOvertaken } from './ticket.ts'
 
 /** How to roll out a stack. The timeout applies to each service from its submission. */
 export interface RolloutOptions extends WaitOptions {
@@ -172,13 +171,7 @@ class Rollout {
   /** Finds the services that the leader is to start in order. A leader of 1.3 would start them at once. */
   async #findOrdered(steps: readonly ServiceStep[]): Promise<RolloutEntry[]> {
     const ordered = this.#options.deployId === null ? [] : stepsOrderedByLeader(steps)
-    if (ordered.length === 0) return []
-    const nodes = await this.#session.client.call('GET /nodes')
-    const hasOldManager = nodes.some(
-      ({ Spec, Description }) =>
-        Spec.Role === 'manager' && isOlderRelease(Description.MeshVersion ?? '', '1.4'),
-    )
-    if (hasOldManager) return []
+    if (ordered.length === 0 || (await hasOldManager(this.#session))) return []
     return ordered.flatMap(({ spec }) => this.#entries.get(spec.Name) ?? [])
   }
 

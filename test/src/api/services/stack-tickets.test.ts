@@ -3,7 +3,9 @@ import { test } from 'node:test'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { isOvertaken } from '#clients/meshctl/stack/ticket.ts'
 import { newObject } from '#model/catalog-object.ts'
+import { reservedNamesKind } from '#model/cluster/reserved-names.ts'
 import { stackDeployKind, type StackTicket } from '#model/cluster/stack-ticket.ts'
+import { deployNumberOf } from '#model/deploy-mark.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { servicesOf } from '#model/service.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
@@ -77,6 +79,32 @@ test('a ticket from the future blocks no later deploy, and old deploys are forgo
       .map(({ id }) => id),
     ['s'],
   )
+})
+
+test('a deploy reserves the names that it adds before its first service, and the next one forgets them', async () => {
+  await using server = await startApi()
+  server.mesh.useDocker()
+  const stored = () => server.mesh.view().catalog.get(reservedNamesKind, 's')
+  const deployOf = (services: string) =>
+    succeeded(
+      meshctl(server.socketPath, ['stack', 'deploy', '-d', '--prune', '-c', '-', 's'], {
+        input: `services: {${services}}`,
+      }),
+    )
+
+  await deployOf('web: {image: i}, db: {image: i}')
+  const services = servicesOf(server.mesh.view().catalog)
+  const Deploy = deployNumberOf(services[0]?.body.Spec)
+  assert.deepEqual(stored()?.body, {
+    Deploy,
+    Networks: [{ Name: 's_default', Aliases: ['db', 'web'] }],
+  })
+  assert.ok(services.every(({ specVersion }) => specVersion > (stored()?.version ?? Infinity)))
+
+  await deployOf('web: {image: i}, db: {image: i, networks: {default: {aliases: [sql]}}}')
+  assert.match(JSON.stringify(stored()?.body), /"Aliases":\["sql","db"\]/)
+  await deployOf('web: {image: i}')
+  assert.equal(stored(), undefined)
 })
 
 const file = `

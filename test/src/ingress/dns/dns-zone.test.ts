@@ -391,10 +391,11 @@ const askFrom = (stack: string, name: string, edgeNames: string[] = []) => {
       { ...db('wiki', 100), ...db('chat', 101) },
     ),
   ]
+  const reserved = [{ stack: 'news', names: ['db'] }]
   const stacks = new DnsZone({
     version: 1,
     self,
-    networks,
+    networks: networks.map((it) => (it.name === 'proxy' ? { ...it, reserved } : it)),
     edgeNames: [{ network: 'proxy', names: edgeNames }],
   })
   const result = stacks.resolve(stacks.clientAt('10.0.1.2') ?? assert.fail(), name, 'A')
@@ -411,6 +412,13 @@ describe('a short name that several stacks have, unlike in Swarm', () => {
 
   test('has no address while that service has no task', () => {
     assert.equal(askFrom('blog', 'db'), 'nxdomain')
+  })
+
+  test('has no address while the stack has only reserved it', () => {
+    for (const name of ['db', 'tasks.db', 'db.proxy']) {
+      assert.equal(askFrom('news', name), 'nxdomain')
+    }
+    assert.equal(askFrom('news', 'wiki_db'), '10.0.1.100')
   })
 
   test('leaves other stacks, full names and the aliases of the edge as they are', () => {
