@@ -44,7 +44,9 @@ export const redeemTicket: ApiHandler<'POST /mesh/stacks/{}/ticket'> = async (co
     const stack = stackOf(catalog, request)
     const latest = getBody(catalog, stackDeployKind, stack)
     const isSame = latest?.Digest === Digest
-    if (latest !== undefined && !isSame && drawn.Ticket < latest.Ticket) throw overtaken(stack)
+    // Two deploys may draw the same ticket, and a second redemption must not take the token back.
+    const mayReplace = Names === undefined && drawn.Ticket >= (latest?.Ticket ?? 0)
+    if (latest !== undefined && !isSame && !mayReplace) throw overtaken(stack)
 
     // A ticket from the future must not outrank the deploys that begin from now on.
     const nowMs = context.deps.clock.nowMs()

@@ -4,7 +4,7 @@ import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { isOvertaken } from '#clients/meshctl/stack/ticket.ts'
 import { newObject } from '#model/catalog-object.ts'
 import { reservedNamesKind } from '#model/cluster/reserved-names.ts'
-import { stackDeployKind, type StackTicket } from '#model/cluster/stack-ticket.ts'
+import { stackDeployKind, type TicketRedemption } from '#model/cluster/stack-ticket.ts'
 import { deployNumberOf } from '#model/deploy-mark.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { servicesOf } from '#model/service.ts'
@@ -17,7 +17,7 @@ function clientOf({ socketPath }: ApiServer) {
   return {
     client,
     draw: () => client.call('GET /mesh/stacks/{}/ticket', 's'),
-    redeem: (ticket: StackTicket, Digest: string) =>
+    redeem: (ticket: Omit<TicketRedemption, 'Digest'>, Digest: string) =>
       client.call('POST /mesh/stacks/{}/ticket', 's', { body: { ...ticket, Digest } }),
     [Symbol.dispose]: () => client[Symbol.dispose](),
   }
@@ -32,6 +32,18 @@ test('a deploy that began earlier cannot begin its changes after a later one', a
   assert.equal(IsContended, false)
   await assert.rejects(api.redeem(earlier, 'old'), isOvertaken)
   assert.deepEqual(await api.redeem(earlier, 'new'), { Token, IsContended: true })
+})
+
+test('of two deploys with the same ticket, the replaced one reserves no names', async () => {
+  await using server = await startApi()
+  using api = clientOf(server)
+  const ticket = await api.draw()
+  await api.redeem(ticket, 'first')
+  const { Token } = await api.redeem(ticket, 'second')
+
+  const Names = { Deploy: 1, Networks: [] }
+  await assert.rejects(api.redeem({ ...ticket, Names }, 'first'), isOvertaken)
+  assert.equal((await api.redeem({ ...ticket, Names }, 'second')).Token, Token)
 })
 
 test('every write of an overtaken deploy is refused, and a write without a token is not', async () => {
