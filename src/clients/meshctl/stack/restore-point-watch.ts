@@ -17,6 +17,9 @@ import type { StackWaitView } from './rollout-view.ts'
 const runsNewCode = (step: ServiceStep): boolean =>
   replacesTasks(step) || (step.isAwaited && step.action !== 'keep')
 
+/** What a manager of 1.3 requires during an upgrade. It then makes a restore point, and undoes nothing by itself. */
+const termsForOldManager = { ChangesImage: true, Replaced: [], Undo: [], IsJoint: false }
+
 const namesOf = (data: readonly { Name: string }[]): string => listOf(data.map((it) => it.Name))
 
 /** The restore point of one deploy. It does nothing if the stack has no data. */
@@ -51,6 +54,7 @@ export class RestorePointWatch {
     if (first === undefined) return
 
     const body = {
+      ...termsForOldManager,
       Deploy: deployNumberOf(first.spec),
       IsOptional: this.#options.acceptedRisks?.includes(this.#risk),
     }
