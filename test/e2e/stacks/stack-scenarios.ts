@@ -362,7 +362,7 @@ const failures: Scenario = {
 
     const broken = releaseFile({ job: 'exit 3', token: 'second-token' })
     const failed = await deploy(broken)
-    assert.equal(failed.code, 1)
+    assert.equal(failed.code, 7, failed.stderr)
     assert.match(failed.stderr, /release_app was not updated[^]*job release_prepare failed/)
     assert.doesNotMatch(failed.stdout + failed.stderr, /second-token/)
     assert.equal((await waitForSingleTask(fixture, 'release_app')).task.ID, task.task.ID)
