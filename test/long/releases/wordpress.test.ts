@@ -57,7 +57,7 @@ add_action('template_redirect', fn () => $GLOBALS['wpdb']->query("insert into wp
 
 const migration = `<?php (new mysqli('db', 'root', '', 'wordpress'))->query('delete from wp_links');`
 
-const viewCount = `echo (new mysqli('db', 'root', '', 'wordpress'))->query('select count(*) from wp_links')->fetch_row()[0];`
+const oldestView = `echo (new mysqli('db', 'root', '', 'wordpress'))->query('select min(link_id) from wp_links')->fetch_row()[0];`
 
 const installer = `<?php
 $_SERVER['HTTP_HOST'] = '${releasedHost}';
@@ -180,23 +180,26 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
     }
     await using site = await startSite(release(start))
     const php = ['php', '-c', '/etc/php.ini']
-    const countViews = async () =>
-      Number(await ok(fixture.machines[0], 'exec', 'released_web', ...php, '-r', viewCount))
+    const findOldestView = async () =>
+      Number(await ok(fixture.machines[0], 'exec', 'released_web', ...php, '-r', oldestView))
+
+    assert.equal(await site.get('/'), 'v1')
+    const oldest = await findOldestView()
+    assert.ok(oldest > 0)
 
     const erase = `${php.join(' ')} /erase.php`
     for (const file of [
       release(`${erase}; exit 1`),
       release(`${erase}; ${start}`, { IS_BROKEN: '1' }),
     ]) {
-      const before = await countViews()
       const { code, output, answers, visits } = await site.release(file)
       t.diagnostic(describeVisits(visits, 'v1'))
       assert.deepEqual([code, answers], [7, ['v1']], output)
       assert.match(output, /data stays as this deploy has left it; `meshctl stack rollback --data/)
-      assert.ok((await countViews()) < visits.length, 'the erased rows have not returned')
+      assert.notEqual(await findOldestView(), oldest, 'the erased rows have not returned')
 
       await ok(fixture.machines[0], 'stack', 'rollback', '--data', '--yes', 'released')
-      assert.ok((await countViews()) > before, 'the erased rows have returned')
+      assert.equal(await findOldestView(), oldest, 'the erased rows have returned')
       assert.equal(await site.get('/'), 'v1')
     }
   })
