@@ -17,10 +17,10 @@ import { sendJson, type RequestContext } from '../server/request-context.ts'
 const keepMs = 7 * 24 * 3600_000
 const maxDeletions = 100
 
-const name = z.string().max(255)
+const nameSchema = z.string().max(255)
 const namesSchema = z.strictObject({
   Deploy: z.int(),
-  Networks: z.array(z.strictObject({ Name: name, Aliases: z.array(name) })),
+  Networks: z.array(z.strictObject({ Name: nameSchema, Aliases: z.array(nameSchema) })),
 })
 
 const redemptionSchema = z.strictObject({
@@ -56,7 +56,8 @@ export const redeemTicket: ApiHandler<'POST /mesh/stacks/{}/ticket'> = async (co
 
     const object = newObject(stackDeployKind, stack, { Ticket, Digest, Token })
     const change = putChange(object, catalog.get(stackDeployKind, stack)?.version)
-    const ofNames = Names || !isSame ? replaceNames(catalog, stack, Names) : []
+    const keepsNames = isSame && Names === undefined
+    const ofNames = keepsNames ? [] : replaceNames(catalog, stack, Names)
     await context.write([change, ...ofNames, ...deleteExpired(catalog, stack, nowMs)])
     return { Token, IsContended: next.Version !== drawn.Version }
   })

@@ -100,15 +100,18 @@ export function deleteUnusedImageSets(catalog: CatalogReader, nowMs: number): Ch
 /** Gives a repository's newest backup the images of its run, and forgets the sets of 1.3 that no backup names. */
 export function withImagesOfRun(
   { ImageSets: known, ...repository }: BackupRepository,
-  { ID, Images, ImageSet = Images && ID }: BackupRun,
+  run: BackupRun,
 ): BackupRepository {
+  // A run of 1.3 has the images themselves. They stay in the repository, under the run's id.
+  const inline = run.Images && { [run.ID]: run.Images }
+  const ImageSet = run.ImageSet ?? (inline && run.ID)
   const Backups = repository.Backups.map((it, index) =>
     index === 0 && ImageSet !== undefined ? { ...it, ImageSet } : it,
   )
-  const own = Object.entries({ ...known, ...(Images && { [ID]: Images }) }).filter(([id]) =>
-    Backups.some((it) => it.ImageSet === id),
-  )
-  return { ...repository, Backups, ...(own.length > 0 && { ImageSets: Object.fromEntries(own) }) }
+
+  const named = new Set(Backups.map((it) => it.ImageSet))
+  const kept = Object.entries({ ...known, ...inline }).filter(([id]) => named.has(id))
+  return { ...repository, Backups, ...(kept.length > 0 && { ImageSets: Object.fromEntries(kept) }) }
 }
 
 const noImages: ImageSet = {}

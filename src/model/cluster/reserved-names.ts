@@ -5,7 +5,7 @@ import { memoize, typedBody } from '../catalog-object.ts'
 import { deployNumberOf } from '../deploy-mark.ts'
 import { servingOf, stackOfService, type ServiceView } from '../service.ts'
 
-/** The id of an object of this kind is the stack's name. */
+/** The catalog kind of a stack's reserved names. The id is the stack's name. */
 export const reservedNamesKind = 'reserved-names'
 
 declare module '../catalog-object.ts' {
