@@ -160,7 +160,7 @@ describe('meshctl doctor on real engines', { skip: enginesUnavailable() }, () =>
     await createService(fixture, 'badexec', once, ['busybox', 'mysql --password=MARKER'])
     const options = 'volume-opt=type=nonesuch,volume-opt=device=MARKER,volume-opt=o=pass=MARKER'
     await createService(fixture, 'badmount', [...once, '--mount', `dst=/a,${options}`])
-    await waitForStatus(fixture, 'badexec', /MARKER/)
+    await waitForStatus(fixture, 'badexec', /exec: "mysql \[hidden\]"/)
     await waitForStatus(fixture, 'badmount', /MARKER/)
     const { files } = await saveBundle(n1.daemon)
     assert.deepEqual(findLeaks(files, ['MARKER']), [])
