@@ -167,9 +167,14 @@ describe('a public manager with two workers at home', { skip: enginesUnavailable
     const report = await eventually(async () => {
       const { stdout } = await fixture.machines[0].daemon.meshctl('doctor', '--verbose')
       assert.match(stdout, /^nodes +ok +3 of 3 checked/m)
-      for (const check of ['cluster-ports', 'published-ports', 'networks', 'certificates']) {
+      for (const check of ['cluster-ports', 'published-ports', 'networks']) {
         assert.match(stdout, new RegExp(`^${check} +ok `, 'm'))
       }
+      // No CA can reach this site.
+      assert.match(stdout, /^certificates +warning +the CA, 3 nodes/m)
+      assert.deepEqual(stdout.match(/^(warning|error): .*?(?=:|$)/gm), [
+        'warning: the edge has only a self-signed certificate for notes.example.com',
+      ])
       return stdout
     })
     t.diagnostic(report)
