@@ -170,9 +170,11 @@ describe('a public manager with two workers at home', { skip: enginesUnavailable
       for (const check of ['cluster-ports', 'published-ports', 'networks']) {
         assert.match(stdout, new RegExp(`^${check} +ok `, 'm'))
       }
-      // No CA can reach this site.
+
+      // ACME is off in this test, so the site's certificate is the only finding.
+      const findingTitles = stdout.match(/^(warning|error): .*?(?=:|$)/gm)
       assert.match(stdout, /^certificates +warning +the CA, 3 nodes/m)
-      assert.deepEqual(stdout.match(/^(warning|error): .*?(?=:|$)/gm), [
+      assert.deepEqual(findingTitles, [
         'warning: the edge has only a self-signed certificate for notes.example.com',
       ])
       return stdout
