@@ -294,14 +294,27 @@ function assertSaturated(cpuUse: CpuUse): void {
   assert.ok(cpuUse.ingresses > cpuUse.clients, describeCpuUse(cpuUse))
 }
 
-function assertNoLeak(
+function assertBoundedMemory(
   before: readonly ResourceUsage[],
   after: readonly ResourceUsage[],
   maxGrowthBytes: number,
 ): void {
-  after.forEach(({ rssBytes, descriptors }, at) => {
-    assert.ok(descriptors <= (before[at]?.descriptors ?? 0) + spareDescriptors)
-    assert.ok(rssBytes <= (before[at]?.rssBytes ?? 0) + maxGrowthBytes)
+  after.forEach(({ rssBytes }, at) => {
+    const growth = rssBytes - (before[at]?.rssBytes ?? 0)
+    assert.ok(growth <= maxGrowthBytes, `${growth} more bytes of memory`)
+  })
+}
+
+/** A tunnel may still be dialling a round of bulk connections, of which it keeps one at most. */
+function waitForClosedDescriptors(
+  before: readonly ResourceUsage[],
+  pair: IngressPair,
+): Promise<void> {
+  return eventually(() => {
+    pair.resourceUsage().forEach(({ descriptors }, at) => {
+      const growth = descriptors - (before[at]?.descriptors ?? 0)
+      assert.ok(growth <= spareDescriptors, `${growth} more descriptors`)
+    })
   })
 }
 
@@ -340,8 +353,11 @@ test(`the ${testEngine} engine loses no data and leaks nothing in ${seconds} s o
     assert.deepEqual(unexplained, [], name)
     // A killed process uses no CPU until it has restarted.
     if (fault === null) assertSaturated(cpuUse)
-    if (maxGrowthBytes !== null) assertNoLeak(before, after, maxGrowthBytes)
-    before = after
+    if (maxGrowthBytes !== null) {
+      assertBoundedMemory(before, after, maxGrowthBytes)
+      await waitForClosedDescriptors(before, pair)
+    }
+    before = pair.resourceUsage()
   }
   t.diagnostic(`a worker had up to ${soak.peakSlabs} slabs in use`)
   assert.ok(soak.peakSlabs > 0, 'no slab was ever seen in use')
