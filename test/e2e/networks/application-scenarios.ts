@@ -87,15 +87,13 @@ export const applicationScenarios: readonly Scenario[] = [
         return { version, row: Number(row), count: Number(count) }
       }
       await deploy(fixture, marker)
-      await eventually(() => Promise.all(fixture.machines.map(visit)), timeoutMs, 500).catch(
-        async (cause: unknown) => {
-          const logs = services.map((name) =>
-            n1.daemon.meshctl('service', 'logs', '--tail=5', name),
-          )
-          const output = (await Promise.all(logs)).map(({ stdout, stderr }) => stdout + stderr)
-          throw new Error(output.join(''), { cause })
-        },
-      )
+      const failWithLogs = async (cause: unknown): Promise<never> => {
+        const logs = services.map((name) => n1.daemon.meshctl('service', 'logs', '--tail=5', name))
+        const output = (await Promise.all(logs)).map(({ stdout, stderr }) => stdout + stderr)
+        throw new Error(output.join(''), { cause })
+      }
+      const visitAll = () => Promise.all(fixture.machines.map(visit))
+      await eventually(visitAll, timeoutMs, 500).catch(failWithLogs)
 
       const { host } = n2.engine ?? assert.fail()
       const capture = (device: string, filter: string): Promise<PacketCapture> =>
@@ -135,7 +133,8 @@ export const applicationScenarios: readonly Scenario[] = [
       await fixture.cutPower(n2)
       await waitForSpread(fixture, 'shop_app', [0, 0, 2])
       for (let sent = 1; sent <= 10; sent++) {
-        assert.deepEqual(await visit(), { version: 'v2', row: row + sent, count: count + sent })
+        const answer = await visit().catch(failWithLogs)
+        assert.deepEqual(answer, { version: 'v2', row: row + sent, count: count + sent })
       }
 
       await fixture.powerOn(n2)
