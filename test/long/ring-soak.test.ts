@@ -305,7 +305,10 @@ function assertBoundedMemory(
   })
 }
 
-/** A tunnel may still be dialling a round of bulk connections, of which it keeps one at most. */
+/**
+ * Waits until no ingress has more than `spareDescriptors` above `before`. A tunnel may still be
+ * dialling a round of bulk connections, of which it keeps one at most.
+ */
 function waitForClosedDescriptors(
   before: readonly ResourceUsage[],
   pair: IngressPair,
