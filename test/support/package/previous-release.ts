@@ -9,8 +9,8 @@ import { productRoot } from '#platform/runtime/paths.ts'
 import { runProgram } from '../daemon.ts'
 import { inRunnerNetwork } from '../namespaces.ts'
 
-export const previousVersion = '1.3.0'
-export const previousCommit = 'b1a4d1db7'
+export const previousVersion = '1.4.0'
+export const previousCommit = '6f854837f'
 const cacheDir = process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache')
 /** The sources of the release, with their dependencies. */
 export const previousCheckout: string = join(cacheDir, 'meshd-test', previousCommit)
