@@ -567,7 +567,7 @@ export interface RestorePointRecord {
    * `error`, and would work without their other restore points.
    */
   readonly withoutRoom?: readonly string[]
-  /** A step on which the node is working. `step` is then 0, so that a leader of 1.3 sees no report. */
+  /** A step on which the node is working. `step` is then 0, which is no report. */
   readonly begunStep?: number
   /** For a `DataComparison`: a digest of the differences, which is empty if there are none. */
   readonly digest?: string

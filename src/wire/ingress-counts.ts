@@ -63,8 +63,8 @@ const trafficCount = z.object({
   bytesOut: count,
   /** Datagrams dropped in either direction for any reason. */
   dropped: count,
-  /** The same by cause, in the order of `datagramDropReasons`. An ingress of 1.3 has none. */
-  drops: counts(datagramDropReasons.length).exactOptional(),
+  /** The same by cause, in the order of `datagramDropReasons`. */
+  drops: counts(datagramDropReasons.length),
 })
 
 const httpCount = z.object({
@@ -103,8 +103,8 @@ const peerCount = z.object({
   /** The size of the overlay packets, which have connections of their own. */
   packetBytesIn: count,
   packetBytesOut: count,
-  /** Datagrams from the peer whose flow had ended here. An ingress of 1.3 does not count them. */
-  lateDatagrams: count.exactOptional(),
+  /** Datagrams from the peer whose flow had ended here. */
+  lateDatagrams: count,
 })
 
 const networkCount = z.object({

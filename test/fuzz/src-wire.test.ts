@@ -8,7 +8,7 @@ import { isFault, type FaultCode } from '#mesh/base/mesh-error.ts'
 import { decodeJson, encodeJson, isRefused } from '#mesh/wire/frames.ts'
 import { defaultIngressOptions } from '#model/labels/ingress-options.ts'
 import type { ContainerRecord, NodeRecord, TaskRecord } from '#model/observed.ts'
-import { failureKinds, latencyBoundsMs } from '#wire/ingress-series.ts'
+import { failureKinds, latencyBoundsMs, noDatagramDrops } from '#wire/ingress-series.ts'
 import {
   fromIngressSchema,
   toIngressSchema,
@@ -186,7 +186,16 @@ function jsonTarget(
 }
 
 const n1 = nodeId('1'.repeat(25))
-const traffic = { id: 's1', opened: 3, open: 1, failed: 0, bytesIn: 10, bytesOut: 20, dropped: 0 }
+const traffic = {
+  id: 's1',
+  opened: 3,
+  open: 1,
+  failed: 0,
+  bytesIn: 10,
+  bytesOut: 20,
+  dropped: 0,
+  drops: noDatagramDrops,
+}
 const http = {
   id: 's1/tcp/80',
   requests: 3,
@@ -289,6 +298,7 @@ const fromMessages: FromIngress[] = [
           roundTripSumMs: 12,
           packetBytesIn: 0,
           packetBytesOut: 0,
+          lateDatagrams: 0,
         },
       ],
     },

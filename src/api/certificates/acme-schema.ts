@@ -19,7 +19,6 @@ import { dataByName } from '#model/secrets/data-object.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { badRequest } from '../server/api-error.ts'
-import { requireVersion } from '../server/version-guards.ts'
 
 const maxCaLength = 64 * 1024
 const maxDelayMs = 3600 * 1000
@@ -146,11 +145,6 @@ function checkDns(dns: AcmeDnsSettings, catalog: CatalogReader): void {
     throw badRequest(`the secret for ${subject} does not exist`, undefined, hint)
   }
 
-  const release = { version: '1.4', role: 'manager' } as const
-  if (Provider === 'cloudflare' && atob(secret?.body.Spec.Data ?? '').includes('@')) {
-    requireVersion(catalog, "Cloudflare's global key", release)
-  }
-  if (!isBuiltInProvider(Provider)) requireVersion(catalog, subject, release)
   checkEndpoint(dns, subject)
 }
 

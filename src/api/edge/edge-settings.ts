@@ -19,13 +19,7 @@ import {
 } from '#model/edge/settings.ts'
 import { isListenItem, maxListenItems } from '#model/edge/listen.ts'
 import { renderWarnings } from '#model/warnings.ts'
-import { importedDeclarationsOf } from '#model/edge/read/active-declarations.ts'
-import { isBouncer } from '#model/edge/read/traefik/crowdsec.ts'
-import {
-  dynamicFileOf,
-  readDynamicFile,
-  withoutKeys,
-} from '#model/edge/read/traefik/dynamic-file.ts'
+import { readDynamicFile, withoutKeys } from '#model/edge/read/traefik/dynamic-file.ts'
 import { findDefaultsError } from '#model/edge/read/check-defaults.ts'
 import { parseConstraints } from '#model/edge/read/traefik/constraints.ts'
 import { findDefaultRuleError } from '#model/edge/read/traefik/default-rule.ts'
@@ -45,7 +39,6 @@ import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import { decode } from '../server/decode.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, sendJson } from '../server/request-context.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { aliasFields, bridgeAliasesOf, changeAliases } from './alias-settings.ts'
 import { awaitListings, changeProviders, containerFields } from './container-nodes.ts'
 import { defaultsSchema, entryPointName, findLiftedDefaults } from './entry-point-defaults.ts'
@@ -323,18 +316,7 @@ function checkSettings(
   const defaultsError = findDefaultsError(settings)
   if (defaultsError !== null) throw badRequest('the edge was not changed', defaultsError)
   checkReach(settings, change)
-  if (Object.keys(change.UsersFiles ?? {}).length > 0) {
-    requireVersion(catalog, 'the label basicauth.usersfile', { version: '1.4' })
-  }
-  if (hasBouncer(settings) && !hasBouncer(storedEdgeSettings(catalog))) {
-    requireVersion(catalog, "CrowdSec's bouncer", { version: '1.4' })
-  }
 }
-
-const hasBouncer = (settings: EdgeSettings): boolean =>
-  [dynamicFileOf(settings), importedDeclarationsOf(settings)].some(({ middlewares }) =>
-    middlewares.some(isBouncer),
-  )
 
 function checkConstraints(settings: EdgeSettings, catalog: CatalogReader): void {
   const { Constraints = [] } = settings
@@ -480,7 +462,7 @@ function checkEntryPoints(
     if (isBuiltInEntryPoint(Name) && Protocol !== 'tcp') {
       throw badRequest(`the entry point ${Name} must use TCP`)
     }
-    if (Listen !== undefined) checkPrivateEntryPoint(entryPoint, catalog)
+    if (Listen !== undefined) checkPrivateEntryPoint(entryPoint)
     for (const place of Listen?.map((item) => ` on ${item}`) ?? ['']) {
       const port = `${Port}/${Protocol}${place}`
       const first = names.getOrInsert(port, Name)
@@ -492,14 +474,10 @@ function checkEntryPoints(
   }
 }
 
-function checkPrivateEntryPoint(
-  { Name, Protocol, IsInternal }: EntryPointSettings,
-  catalog: CatalogReader,
-): void {
+function checkPrivateEntryPoint({ Name, Protocol, IsInternal }: EntryPointSettings): void {
   const what = `the entry point ${Name} cannot have an address`
   if (IsInternal) throw badRequest(what, 'an internal entry point is open only at aliases')
   if (Protocol === 'udp') throw badRequest(what, 'only a TCP entry point can be private')
-  requireVersion(catalog, 'a private entry point', { version: '1.4' })
 }
 
 /**

@@ -200,7 +200,7 @@ const trafficSpecs: readonly MetricSpec<TrafficCount>[] = [
     // Most ports and tasks never see a datagram, and get no zeros.
     samples: ({ drops }, labels) =>
       datagramDropReasons
-        .map((reason, index) => ({ labels: { ...labels, reason }, value: drops?.[index] ?? 0 }))
+        .map((reason, index) => ({ labels: { ...labels, reason }, value: drops[index] ?? 0 }))
         .filter(({ value }) => value > 0 || labels['protocol'] === 'udp'),
   },
 ]
@@ -278,7 +278,7 @@ const peerSpecs: readonly MetricSpec<PeerCount>[] = [
     name: 'dropped_datagrams_total',
     type: 'counter',
     help: 'Datagrams from a peer that were dropped, because their flow had ended.',
-    samples: ({ lateDatagrams: value = 0 }, labels) => [
+    samples: ({ lateDatagrams: value }, labels) => [
       { labels: { ...labels, reason: 'flow-closed' }, value },
     ],
   },

@@ -4,7 +4,7 @@ import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { conflict } from './api-error.ts'
 
 interface Requirement {
-  /** The first minor release with the feature, such as `1.3`. */
+  /** The first minor release with the feature, such as `1.5`. */
   readonly version: string
   /** Limits the requirement to managers. Without it, every node must have the version. */
   readonly role?: 'manager'

@@ -56,7 +56,6 @@ import {
   rpcError,
   type SwarmError,
 } from '../server/swarm-errors.ts'
-import { requireVersion } from '../server/version-guards.ts'
 import { withHeldRoutes } from '#manager/orchestrator/held-routes.ts'
 import { keptPathsAfter, withMountsInEffect } from './changed-mounts.ts'
 import { continueUpdate } from './continue-update.ts'
@@ -66,7 +65,7 @@ import { asRestart, isUnproven } from './rollback-target.ts'
 import type { SubmittedSpec } from './service-schema.ts'
 import { withMarkedTarget } from '#model/deploy-mark.ts'
 import { isWriteBack } from '#model/write-back.ts'
-import { findSecretInCommand, readsSecret } from '#model/secrets/secret-variables.ts'
+import { findSecretInCommand } from '#model/secrets/secret-variables.ts'
 
 /** A validated service object that has not been written to the catalog yet. */
 export interface ServiceDraft {
@@ -184,7 +183,7 @@ function draft(
   checkSize(spec)
   checkPlacement(spec)
   checkJob(spec)
-  checkSecretVariables(spec, context.view)
+  checkSecretVariables(spec)
   checkMountPaths(spec, current?.Spec)
   if (current?.Spec.Labels?.[pidLabel] === undefined) checkHostPids(spec, context.view)
   if (context.deps.hostCommands === 'deny') checkHostCommand(spec)
@@ -371,10 +370,7 @@ function checkCanaryKeepsLabel({ Spec: { Name, Labels }, Stable }: Service): voi
   )
 }
 
-function checkSecretVariables({ TaskTemplate }: ServiceSpec, { catalog }: ClusterView): void {
-  const { Env = [] } = TaskTemplate.ContainerSpec
-  if (Env.some(readsSecret)) requireVersion(catalog, 'a secret in a variable', { version: '1.4' })
-
+function checkSecretVariables({ TaskTemplate }: ServiceSpec): void {
   const secret = findSecretInCommand(TaskTemplate.ContainerSpec)
   if (secret === undefined) return
   throw badRequest(

@@ -4,7 +4,7 @@ import type { NodeRole } from '#mesh/base/ids.ts'
 import type { JsonObject } from '#mesh/base/json.ts'
 import { isOlderRelease, isTooFarApart, skewRule } from '#mesh/base/version-skew.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { getBody, typedBody } from '../catalog-object.ts'
+import { typedBody } from '../catalog-object.ts'
 import type { Node } from '../docker.ts'
 
 /** The version of meshd that a node reported last. */
@@ -52,10 +52,6 @@ export function explainJoinSkew(
   )
   if (distant !== undefined) {
     return `the node runs meshd ${version}, but ${describeVersion(distant)}; ${skewRule}`
-  }
-  const hidden = getBody(catalog, 'edge', 'default')?.EntryPoints.find(({ Listen }) => Listen)
-  if (hidden !== undefined && isOlderRelease(version, '1.4')) {
-    return `the node runs meshd ${version}, which would open the private entry point ${hidden.Name} on every address; upgrade it`
   }
   const tooOld = role === 'manager' ? explainManagerTooOld(catalog, version) : null
   return tooOld && `${tooOld}; upgrade it, or join it as a worker`

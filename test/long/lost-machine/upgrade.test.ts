@@ -230,7 +230,7 @@ describe('the PostgreSQL example on the previous release', { skip }, () => {
       withoutRestart(() => upgrade(lan.hosts[number - 1] as DebianHost)))
   }
 
-  test('keeps the restore point, and begins to back up the folder below /usr/local', () =>
+  test('keeps the restore point, and backs up the folder below /usr/local', () =>
     withoutRestart(async () => {
       assert.equal((await copiesOf('/srv/notes', 'restore-point')).length, 1)
       await first().poll('meshctl backup run pages')

@@ -34,7 +34,6 @@ import {
   dayMs,
   hasHadTurn,
   isBeingRead,
-  isUpgraded,
   obstacleOf,
   recordOfRun,
   retryDelaysMs,
@@ -179,7 +178,7 @@ function afterReport(
   // The leader confirms a new snapshot next. Unchanged data needs no program, unless a person wants room.
   const added = withReportedBackup(subject, run, record, input)
   if (!isUnchanged) {
-    return { ...added, Run: pruning(isPruningDue(body, input) ? {} : { IsReadOnly: true }) }
+    return { ...added, Run: pruning(isPruningDue(body, nowMs) ? {} : { IsReadOnly: true }) }
   }
   const listed = withoutExpired({ ...subject, body: added }, input)
   if (body.IsNextRequested && listed.Expired) return { ...listed, Run: pruning({}) }
@@ -228,13 +227,13 @@ function withReportedBackup(
 }
 
 /** Whether a backup is followed by a pruning: the first of a day, one that a person has asked for, and one after trouble. */
-function isPruningDue(body: BackupRepository, { catalog, nowMs }: BackupPlanInput): boolean {
+function isPruningDue(body: BackupRepository, nowMs: number): boolean {
   const { PrunedAtMs, Expired = [], Outcomes, Interruptions } = body
   const isFirstOfDay = !wasPrunedToday(PrunedAtMs, nowMs)
   const hasTrouble =
     (Outcomes.backup?.Error ?? Interruptions?.backup ?? body.RecoveredFolders) !== undefined
   const isWanted = body.IsNextRequested === true || Expired.length >= maxRemovedBackups
-  return isFirstOfDay || hasTrouble || isWanted || !isUpgraded(catalog)
+  return isFirstOfDay || hasTrouble || isWanted
 }
 
 /** Applies the retention to the list. It leaves to a pruning the snapshots of earlier folders, and of a lost cluster. */
@@ -242,7 +241,6 @@ function withoutExpired(
   { body, folder, stored }: BackupSubject,
   { catalog }: BackupPlanInput,
 ): BackupRepository {
-  if (!isUpgraded(catalog)) return body
   const mayRemove = (it: Backup): boolean =>
     folderOf(body, it) === folder &&
     it.AtMs >= (stored?.createdAtMs ?? Infinity) &&

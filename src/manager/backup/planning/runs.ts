@@ -13,7 +13,6 @@ import {
 import { runRecordKey, type RunRecord } from '#model/backup/run-record.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { nodeById } from '#model/node.ts'
 import { describeOperation, findAwaited } from '#model/volumes/operations.ts'
 
@@ -56,13 +55,6 @@ export const withBackupRequest = (body: BackupRepository): BackupRepository => (
   IsNextRequested: true,
 })
 
-/**
- * Whether every node knows the runs of 1.4. An earlier manager would remove a snapshot that two backups share,
- * and an earlier home knows neither a run's `Instant` nor a dump beside the files.
- */
-export const isUpgraded = (catalog: CatalogReader): boolean =>
-  nodesOlderThan(catalog, '1.4').length === 0
-
 /** Returns why a target takes no backup now, or null. */
 export function obstacleOfTarget(target: BackupTarget, catalog: CatalogReader): Problem | null {
   if (target.IsReadOnly) {
@@ -80,17 +72,11 @@ export function obstacleOfTarget(target: BackupTarget, catalog: CatalogReader): 
 
 /** Returns why no run of a volume can start or go on now, or null. */
 export function obstacleOf(
-  { volume, target, body }: BackupSubject,
+  { volume, target }: BackupSubject,
   catalog: CatalogReader,
 ): Problem | null {
   const ofTarget = obstacleOfTarget(target, catalog)
   if (ofTarget !== null || volume === null) return ofTarget
-  if (body.DumpOf && !isUpgraded(catalog)) {
-    return {
-      what: 'a dump beside the files needs meshd 1.4 on every node',
-      hint: 'finish the upgrade',
-    }
-  }
   const home = nodeById(catalog, volume.home ?? '')
   if (home === undefined) return { what: 'its home was removed from the cluster' }
   if (home.state === 'down') return { what: `its home ${home.name} is down` }

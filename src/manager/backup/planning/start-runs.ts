@@ -36,7 +36,6 @@ import {
   dayMs,
   hasHadTurn,
   isBeingRead,
-  isUpgraded,
   minuteMs,
   obstacleOf,
   retryDelaysMs,
@@ -264,7 +263,7 @@ function startBackups(group: readonly BackupSubject[], start: RunStart): Change[
       ...limitOf(member, catalog),
       ...(groups.isAtInstant(member) && {
         ...sharingOf(member, run.ID, start),
-        ...(hasSeveralNodes && isUpgraded(catalog) && { Instant: {} }),
+        ...(hasSeveralNodes && { Instant: {} }),
         ...(nextBackupMs(member, nowMs) - nowMs <= maxKeptCopyMs && { KeepsCopy: true }),
       }),
     }
@@ -313,7 +312,7 @@ function baseOf(
   const isRecent = newest.ConfirmedAtMs >= Math.max(changedAtMs, nowMs - dayMs, ...lossesMs)
   const isTrusted = isSound(body) && isSound(state) && !body.RecoveredFolders
   const isCurrent = isRecent && !isInFuture(newest.ConfirmedAtMs, nowMs) && isTrusted
-  return isCurrent && isUpgraded(catalog) ? { Base: newest.ID } : {}
+  return isCurrent ? { Base: newest.ID } : {}
 }
 
 /**

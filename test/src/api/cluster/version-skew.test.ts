@@ -78,17 +78,6 @@ test('a snapshot is restored only when every manager has the version that took i
   assert.equal((await server.call('POST', '/mesh/snapshot', file)).status, 200)
 })
 
-test("CrowdSec's bouncer is refused while a node would close its routes", async () => {
-  await using server = await startApi()
-  const bans = { plugin: { bouncer: { enabled: true, crowdsecLapiKey: 'a' } } }
-  const apply = () =>
-    server.call('POST', '/mesh/edge', { Dynamic: { http: { middlewares: { bans } } } })
-  setVersions(server, '1.4.0', '1.4.0', '1.3.0')
-  assert.match((await apply()).text, /bouncer needs meshd 1.4 on every node/)
-  setVersions(server, '1.4.0', '1.4.0', '1.4.0')
-  assert.equal((await apply()).status, 200)
-})
-
 test('a feature is refused while a node of the required role lacks its version', async () => {
   await using server = await startApi()
   const catalog = () => server.mesh.view().catalog

@@ -1,10 +1,8 @@
 // Private entry points against the API of a fake cluster. `test/long/edge` has the real interfaces.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { toJson, typedBody } from '#model/catalog-object.ts'
 import { withReachableChallenge } from '#model/certificates/challenge-choice.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
-import { explainJoinSkew } from '#model/cluster/node-versions.ts'
 import type { AcmeSettings } from '#model/edge/acme-settings.ts'
 import { selectAddresses } from '#model/edge/listen.ts'
 import { entryPointListeners } from '#node/routing/derive-edge.ts'
@@ -15,19 +13,9 @@ import { succeeded } from '#test/support/meshctl.ts'
 const run = (api: ApiServer, line: string) => meshctl(api.socketPath, line.split(' '))
 const catalogOf = (api: ApiServer) => api.mesh.view().catalog
 
-function setVersion({ mesh }: ApiServer, MeshVersion: string): void {
-  for (const stored of mesh.view().catalog.list('node')) {
-    const node = typedBody('node', stored)
-    const body = toJson({ ...node, Description: { ...node.Description, MeshVersion } })
-    const object = { kind: 'node', id: stored.id, claims: stored.claims, body }
-    mesh.apply([{ kind: 'update', object, ifVersion: null }])
-  }
-}
-
 /** Starts an edge with the entry point `vpn`, and the site `wiki.test` on it. */
 async function startEdge(): Promise<ApiServer> {
   const api = await startApi()
-  setVersion(api, '1.4.0')
   await succeeded(run(api, 'edge enable'))
   await succeeded(run(api, 'edge update --entrypoint-add vpn=wg0:443'))
   const label = '--label mesh.route.entrypoints=vpn --label mesh.route.redirect-from=w.test'
@@ -124,17 +112,6 @@ test('a wider private entry point needs an answer for each site that was private
   await succeeded(set('wg0+10.8.0.0/24:443 --accept guard:wiki.test:wiki'))
   await succeeded(set('10.8.0.1:443'))
   await succeeded(set('10.8.0.1:8443'))
-})
-
-test('no node of 1.3 gets a private entry point', async () => {
-  await using api = await startEdge()
-  const refusal = explainJoinSkew(catalogOf(api), 'worker', { MeshVersion: '1.3.0' })
-  assert.match(refusal ?? '', /would open the private entry point vpn/)
-
-  await using old = await startApi()
-  setVersion(old, '1.3.0')
-  const { err } = await run(old, 'edge update --entrypoint-add vpn=wg0:443')
-  assert.match(err, /a private entry point needs meshd 1\.4 on every node/)
 })
 
 test('ACME takes a challenge that can reach the edge', async () => {

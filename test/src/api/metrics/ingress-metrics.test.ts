@@ -4,10 +4,18 @@ import { formatMetrics } from '#api/server/exposition.ts'
 import { ingressMetrics } from '#api/metrics/ingress-metrics.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { ingressCountsSchema, type HttpCount, type IngressCounts } from '#wire/ingress-counts.ts'
-import { failureKinds, latencyBoundsMs, maxSeries } from '#wire/ingress-series.ts'
+import { failureKinds, latencyBoundsMs, maxSeries, noDatagramDrops } from '#wire/ingress-series.ts'
 import { FakeMesh } from '#test/support/fakes/fake-mesh.ts'
 
-const traffic = { opened: 5, open: 2, failed: 1, bytesIn: 10, bytesOut: 20, dropped: 0 }
+const traffic = {
+  opened: 5,
+  open: 2,
+  failed: 1,
+  bytesIn: 10,
+  bytesOut: 20,
+  dropped: 0,
+  drops: noDatagramDrops,
+}
 const http: HttpCount = {
   requests: 7,
   inFlight: 1,
@@ -54,6 +62,7 @@ const counts: IngressCounts = {
       roundTripSumMs: 12,
       packetBytesIn: 0,
       packetBytesOut: 0,
+      lateDatagrams: 0,
     },
   ],
 }

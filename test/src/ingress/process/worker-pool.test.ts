@@ -8,6 +8,7 @@ import {
   type WorkerEvents,
 } from '#ingress/process/worker-pool.ts'
 import type { FromWorker, ToWorker } from '#ingress/process/worker-message.ts'
+import { noDatagramDrops } from '#wire/ingress-series.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { buildTable, taskAt } from '../test-routes.ts'
 
@@ -295,13 +296,23 @@ test('keeps the counters of a dead worker and zeroes its gauges', () => {
     bytesIn: 10,
     bytesOut: 20,
     dropped: 1,
+    drops: noDatagramDrops.with(0, 1),
   }
   const none = { tasks: [], http: [], httpTasks: [], peers: [] }
   const report: FromWorker = { kind: 'counters', counts: { ports: [traffic], ...none } }
   worker(0).emit(report)
   worker(1).emit(report)
   worker(0).events.onExit('a bug')
-  const sum = { id: 'web', opened: 10, open: 2, failed: 2, bytesIn: 20, bytesOut: 40, dropped: 2 }
+  const sum = {
+    id: 'web',
+    opened: 10,
+    open: 2,
+    failed: 2,
+    bytesIn: 20,
+    bytesOut: 40,
+    dropped: 2,
+    drops: noDatagramDrops.with(0, 2),
+  }
   assert.deepEqual(pool.counts(), { ports: [sum], ...none })
   assert.deepEqual(pool.counts(), { ports: [sum], ...none })
 })

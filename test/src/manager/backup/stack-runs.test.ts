@@ -7,7 +7,6 @@ import { isCondition } from '#manager/health/condition.ts'
 import { completenessOn } from '#model/backup/complete-runs.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
-import { getBody } from '#model/catalog-object.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
@@ -222,12 +221,6 @@ describe('an unchanged volume', () => {
     'after a failed trial restore': (cluster) => {
       cluster.request('verify', 'files')
       cluster.reportRun('files', failure)
-    },
-    'while a node runs 1.3': (cluster) => {
-      const { claims } = cluster.catalog.get('node', cluster.node(2)) ?? assert.fail()
-      const body = getBody(cluster.catalog, 'node', cluster.node(2))
-      const Description = { ...body?.Description, MeshVersion: '1.3.0' }
-      cluster.put('node', cluster.node(2), { ...body, Description }, claims)
     },
   }
   for (const [when, cause] of Object.entries(doubts)) {
