@@ -462,7 +462,7 @@ function checkEntryPoints(
     if (isBuiltInEntryPoint(Name) && Protocol !== 'tcp') {
       throw badRequest(`the entry point ${Name} must use TCP`)
     }
-    if (Listen !== undefined) checkPrivateEntryPoint(entryPoint)
+    if (Listen !== undefined) checkMayHaveAddress(entryPoint)
     for (const place of Listen?.map((item) => ` on ${item}`) ?? ['']) {
       const port = `${Port}/${Protocol}${place}`
       const first = names.getOrInsert(port, Name)
@@ -474,10 +474,10 @@ function checkEntryPoints(
   }
 }
 
-function checkPrivateEntryPoint({ Name, Protocol, IsInternal }: EntryPointSettings): void {
+function checkMayHaveAddress({ Name, Protocol, IsInternal }: EntryPointSettings): void {
   const what = `the entry point ${Name} cannot have an address`
   if (IsInternal) throw badRequest(what, 'an internal entry point is open only at aliases')
-  if (Protocol === 'udp') throw badRequest(what, 'only a TCP entry point can be private')
+  if (Protocol === 'udp') throw badRequest(what, 'only a TCP entry point can have one')
 }
 
 /**

@@ -15,7 +15,7 @@ import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { describeOwner, isSameOwner } from '#model/edge/ownership.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { findNameWarnings, isNamedByUrl } from '#model/edge/name-warnings.ts'
-import { trustedRangesOf } from '#model/edge/settings.ts'
+import { httpEntryPoint, trustedRangesOf } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/read/traefik/labels.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
@@ -273,7 +273,7 @@ export function renderRouter(
     Rule: showRule(router.rule),
     Priority: router.priority,
     EntryPoints: entryPoints,
-    TLS: linked.requiredCertificate ? 'mutual' : router.tls,
+    TLS: tlsModeOf(linked),
     Middlewares: router.middlewares,
     Targets: [...members, ...servers.map(formatHostPort)],
     Tasks: open.length + servers.length - failing.length,
@@ -389,4 +389,16 @@ function boundWarnings(all: readonly ApiWarning[]): ApiWarning[] {
   const more = warnings.length - maxWarnings
   const shown = warnings.slice(0, maxWarnings)
   return more > 0 ? [...shown, `${more} more problems; \`meshctl route ls\` lists them`] : shown
+}
+
+/** Returns how a router handles TLS. A `mesh.route` redirects from HTTP only if it is on `web`. */
+function tlsModeOf({
+  router,
+  entryPoints,
+  requiredCertificate,
+}: LinkedRouter): NonNullable<ApiRouter['TLS']> {
+  if (requiredCertificate) return 'mutual'
+  return router.tls === 'redirect' && !entryPoints.includes(httpEntryPoint)
+    ? 'terminate'
+    : router.tls
 }

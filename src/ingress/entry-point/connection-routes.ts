@@ -1,7 +1,8 @@
 // Decides what an entry point does with a connection, in Traefik's order of precedence.
 import { RE2JS } from 're2js'
 import { isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
-import type { EdgeRoutes, Matcher, TcpRoute } from '#model/edge/route-model.ts'
+import type { EdgeRoutes, HttpRoute, Matcher, TcpRoute } from '#model/edge/route-model.ts'
+import { hostsOf } from '#model/edge/rule-overlap.ts'
 import { wildcardOf } from '../tls/credential-store.ts'
 import { TlsRequirements } from '../tls/tls-requirements.ts'
 import type { ClientHello } from './client-hello.ts'
@@ -32,19 +33,28 @@ export class ConnectionRoutes {
   readonly #ownHosts: ReadonlySet<string>
 
   constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
-    const fallback = edge?.entryPoints.find(({ name }) => name === entryPoint)?.fallback
+    const { fallback, privacy } = edge?.entryPoints.find(({ name }) => name === entryPoint) ?? {}
     this.#fallback = fallback && compileRoute(fallback.tls)
     this.#ownHosts = new Set(edge?.ownHosts)
-    this.requirements = new TlsRequirements(edge, entryPoint)
-    for (const route of edge?.tcp ?? []) {
-      if (route.entryPoints.includes(entryPoint)) this.#listOf(route).push(compileRoute(route))
-    }
-    for (const { isTls, entryPoints, matcher } of edge?.http ?? []) {
-      if (!isTls || !entryPoints.includes(entryPoint)) continue
-      const names = hostNamesOf(matcher)
-      if (names.length === 0) this.#httpsNames.add('*')
-      for (const name of names) this.#httpsNames.add(name)
-    }
+    this.requirements = new TlsRequirements(edge, entryPoint, privacy?.publicEntryPoint)
+
+    const own = routesOn(edge, entryPoint)
+    this.#add(own.tcp, httpsNamesOf(own.http))
+
+    // The clients of a private entry point get the public routes too, unless those would hide its own.
+    const open = routesOn(edge, privacy?.publicEntryPoint)
+    const hasCleartext = own.http.some(({ isTls }) => !isTls)
+    const tcpNames = new Set(this.#named.flatMap(({ route }) => hostsOf(route.matcher)))
+    if (this.#catchAll.length > 0) tcpNames.add('*')
+    this.#add(
+      open.tcp.filter(({ tls }) => tls !== 'none' || !hasCleartext),
+      httpsNamesOf(open.http).filter((name) => !tcpNames.has(name)),
+    )
+  }
+
+  #add(tcp: readonly TcpRoute[], httpsNames: readonly string[]): void {
+    for (const route of tcp) this.#listOf(route).push(compileRoute(route))
+    for (const name of httpsNames) this.#httpsNames.add(name)
   }
 
   /** Whether any route needs a ClientHello. If none does, a plain route takes a client at once. */
@@ -106,9 +116,23 @@ export class ConnectionRoutes {
 /** The routes of a port that serves only HTTP without TLS. */
 export const cleartextHttp: ConnectionRoutes = new ConnectionRoutes(undefined, '')
 
-function hostNamesOf(matcher: Matcher): string[] {
-  if (matcher.kind === 'host') return [matcher.name]
-  return 'operands' in matcher ? matcher.operands.flatMap(hostNamesOf) : []
+function routesOn(
+  edge: EdgeRoutes | undefined,
+  entryPoint: string | undefined,
+): Pick<EdgeRoutes, 'http' | 'tcp'> {
+  if (edge === undefined || entryPoint === undefined) return { http: [], tcp: [] }
+  const isOn = ({ entryPoints }: HttpRoute | TcpRoute): boolean => entryPoints.includes(entryPoint)
+  return { http: edge.http.filter(isOn), tcp: edge.tcp.filter(isOn) }
+}
+
+/** Lists the hosts of the HTTPS routes, with `*` for a route that names none. */
+function httpsNamesOf(routes: readonly HttpRoute[]): string[] {
+  return routes
+    .filter(({ isTls }) => isTls)
+    .flatMap(({ matcher }) => {
+      const names = hostsOf(matcher)
+      return names.length > 0 ? names : '*'
+    })
 }
 
 function compileRoute(route: TcpRoute): CompiledTcpRoute {

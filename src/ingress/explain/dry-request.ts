@@ -33,6 +33,7 @@ export interface DryRequest {
 export interface LoadedRequest {
   readonly head: RequestHead
   readonly request: EdgeRequest
+  readonly peer: DownstreamPeer
 }
 
 /** Captures the origin and the target. `URL` would remove the dot segments that a client can send. */
@@ -105,5 +106,5 @@ export function loadRequest(
   const request = new EdgeRequest()
   request.clientAddress = resolveClientAddress(head.fields, peer)
   const forwarding = { peer, via: ascii(''), requestIdPrefix: ascii(''), requestNumber: 0 }
-  return request.load(head, forwarding) ? { head, request } : edgeReplies.malformedPath
+  return request.load(head, forwarding) ? { head, request, peer } : edgeReplies.malformedPath
 }

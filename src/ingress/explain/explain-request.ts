@@ -32,7 +32,7 @@ type Handling = Pick<RouteExplanation, 'Path' | 'Middlewares' | 'Upstream' | 'Ou
 
 /**
  * Predicts what an ingress with this table does with a request. Tasks and nodes are named by their ids.
- * Of several entry points on the port, it takes the first that has a route for the request.
+ * Of the entry points on the port that admit the client, it takes the first that has a route for the request.
  *
  * @param dry - The result of `parseQuestion`.
  * @param absent - The routers to list among the losers although the table lacks them.
@@ -46,15 +46,27 @@ export function explainRequest(
   const { edge } = table
   const routes = new RouteIndex(systemClock)
   routes.replace(table)
-  const all = [routes.listener(dry.port), ...routes.privateListeners(dry.port)].flatMap((it) => {
-    if (edge === undefined || !it?.entryPoint || it.config.error !== undefined) return []
+  const listeners = listenersFor(routes, dry)
+  const all = listeners.flatMap((it) => {
+    if (edge === undefined || !it.entryPoint || it.config.error !== undefined) return []
     return explainAt({ ...it, entryPoint: it.entryPoint }, { routes, edge, absent }, dry, lookUpBan)
   })
   const found = all.find(({ Route }) => Route !== undefined) ?? all[0]
   if (found !== undefined) return found
 
-  const Outcome = { Kind: 'no-entry-point', Reason: whyNoEntryPoint(routes, dry.port) } as const
+  const Outcome = { Kind: 'no-entry-point', Reason: whyNoEntryPoint(routes, dry) } as const
   return { OtherRoutes: [], Middlewares: [], Conditions: [], Outcome }
+}
+
+/** Lists the listeners of a request's port that admit its client, with the private ones first. */
+function listenersFor(routes: RouteIndex, { port, facts }: DryRequest): Listener[] {
+  const all = [routes.listener(port) ?? [], routes.privateListeners(port)].flat()
+  const admitting = all.filter(
+    ({ entryPoint }) =>
+      entryPoint?.privacy &&
+      routes.privateAddresses.admitsClient(entryPoint.privacy.listen, facts.clientHost),
+  )
+  return [...admitting, ...all.filter(({ entryPoint }) => !entryPoint?.privacy)]
 }
 
 /** The routes of a table, and the routers that it lacks. */
@@ -86,14 +98,21 @@ function explainAt(
 
   // The middlewares have changed the first copy of the request.
   const copy = loadRequest(dry, options, peer)
-  const routing = { entryPoint: entryPoint.name, facts, winner }
+  const serving =
+    entryPoint.privacy &&
+    'request' in copy &&
+    !tcp &&
+    createRouter(routes).entryPointFor(copy.request, entryPoint, copy.head, peer)
+  const { name, port } = serving || entryPoint
+  const routing = { entryPoint: name, facts, winner }
   const IsFallback = winner === entryPoint.fallback?.[tcp ? 'tls' : 'cleartext']
   return {
     EntryPoint: {
-      Name: entryPoint.name,
-      Port: entryPoint.port,
+      Name: name,
+      Port: port,
       TrustsClient: peer.isTrusted,
-      ...(listen && { Listen: listen.filter((it) => !isAliasTarget(it)) }),
+      ...(listen &&
+        name === entryPoint.name && { Listen: listen.filter((it) => !isAliasTarget(it)) }),
     },
     ...(TLS && { TLS }),
     ...(winner && { Route: { Name: winner.name, Protocol: tcp ? 'tcp' : 'http', IsFallback } }),
@@ -103,9 +122,12 @@ function explainAt(
   }
 }
 
-function whyNoEntryPoint(routes: RouteIndex, port: number): string {
+function whyNoEntryPoint(routes: RouteIndex, { port, facts }: DryRequest): string {
   const config = routes.listener(port)?.config
   if (config?.error !== undefined) return `port ${port} is closed: ${config.error}`
+  if (config?.privateEntryPoints !== undefined) {
+    return `port ${port} is private, and does not admit the client ${facts.clientHost}`
+  }
   if (config !== undefined) {
     return `service ${config.serviceName} publishes port ${port}, so no route or middleware applies`
   }
@@ -190,10 +212,10 @@ function explainHttp(
   lookUpBan: BanLookup,
 ): Handling & { readonly winner?: HttpRoute } {
   if ('status' in loaded) return { Middlewares: [], Outcome: outcomeOf(loaded) }
-  const { request, head } = loaded
+  const { request, head, peer } = loaded
   const Path = request.path
   const router = createRouter(routes)
-  const route = router.resolve(request, entryPoint, head)
+  const route = router.resolve(request, entryPoint, head, peer)
   if (!(route instanceof CompiledRoute)) return { Path, Middlewares: [], Outcome: outcomeOf(route) }
 
   const { action } = route.config

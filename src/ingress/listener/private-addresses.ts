@@ -1,9 +1,11 @@
-// Decides which connections belong to a private entry point. The address that a client has dialled is not
+// Decides which connections belong to an entry point with an address. The address that a client has dialled is not
 // enough: Linux accepts a packet for any of its addresses on any interface (RFC 1122 §3.3.4.2), so a
 // neighbour on the public network can send one for the address of a VPN.
 import type { Clock } from '#mesh/base/clock.ts'
+import { isInRanges, type IpRange } from '#mesh/base/ip-address.ts'
 import { orNull } from '#mesh/base/mesh-error.ts'
 import { isAliasTarget, selectAddresses } from '#model/edge/listen.ts'
+import { admittedRangesOf } from '#model/edge/private-entry-points.ts'
 import {
   linkIndexOf,
   linkNameOf,
@@ -35,11 +37,13 @@ export const isOwnLink = (link: number): boolean =>
 /** How long a worker relies on the addresses that it has read. A VPN gets a new interface at each start. */
 const maxAgeMs = 250
 
-/** A worker's view of the addresses of private entry points. It reads nothing unless it is asked. */
+/** A worker's view of the addresses of the entry points, and of the clients that private ones admit. It reads nothing unless it is asked. */
 export class PrivateAddresses {
   readonly #clock: Clock
   #select = currentAddresses()
   #readAtMs = -Infinity
+  /** The ranges that each `listen` admits, as of `#readAtMs`. */
+  readonly #ranges = new Map<readonly string[], readonly IpRange[]>()
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -61,19 +65,35 @@ export class PrivateAddresses {
    *
    * @param link - The index of the interface on which it has arrived. Null if that is not known.
    */
-  admits(listen: readonly string[], host: string, link: number | null): boolean {
+  admitsLink(listen: readonly string[], host: string, link: number | null): boolean {
     if (isAliasTarget(host)) return true
     if (link === null) return false
     if (this.#addressesOf(listen).some((it) => it.link === link)) return true
     return isOwnLink(link)
   }
 
+  /** Whether a private entry point admits a client with this address. */
+  admitsClient(listen: readonly string[], client: string): boolean {
+    this.#refresh()
+    return isInRanges(client, this.#ranges.getOrInsertComputed(listen, this.#readRanges))
+  }
+
+  readonly #readRanges = (listen: readonly string[]): IpRange[] => {
+    const links = new Set(listen.flatMap((item) => this.#select(item)).map(({ link }) => link))
+    const ofInterfaces = this.#select('::/0').filter(({ link }) => links.has(link))
+    return admittedRangesOf(listen, ofInterfaces)
+  }
+
   #addressesOf(listen: readonly string[]): LinkAddress[] {
-    const nowMs = this.#clock.monotonicMs()
-    if (nowMs - this.#readAtMs > maxAgeMs) {
-      this.#select = currentAddresses()
-      this.#readAtMs = nowMs
-    }
+    this.#refresh()
     return listen.flatMap((item) => this.#select(item))
+  }
+
+  #refresh(): void {
+    const nowMs = this.#clock.monotonicMs()
+    if (nowMs - this.#readAtMs <= maxAgeMs) return
+    this.#select = currentAddresses()
+    this.#ranges.clear()
+    this.#readAtMs = nowMs
   }
 }

@@ -106,7 +106,7 @@ export class EdgeFilter {
     request.collector = this.#handler
     request.clientAddress = client
     this.#resolved = request.load(head, info)
-      ? this.#context.edge.resolve(request, entryPoint, head)
+      ? this.#context.edge.resolve(request, entryPoint, head, info.peer)
       : edgeReplies.malformedPath
     const route = this.#resolved instanceof CompiledRoute ? this.#resolved : null
     this.#steps = route?.steps ?? noSteps

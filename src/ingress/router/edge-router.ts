@@ -9,10 +9,12 @@ import type {
   PingAction,
   RespondAction,
 } from '#model/edge/route-model.ts'
+import { hostsOf } from '#model/edge/rule-overlap.ts'
 import { httpsEntryPoint } from '#model/edge/settings.ts'
 import { unroutedId } from '#wire/ingress-series.ts'
 import { ascii } from '../http/message/char-classes.ts'
 import type { EdgeRequest } from '../http/message/edge-request.ts'
+import type { DownstreamPeer } from '../http/message/forwarding.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import type { RequestHead } from '../http/message/message.ts'
 import { unsanitisedPathOf } from '../http/message/request-path.ts'
@@ -24,6 +26,7 @@ import { requiredCertificateOfHost, requiresCertificates } from '../tls/tls-requ
 import type { RouteIndex } from '../upstream/route-index.ts'
 import { removeAmbiguousHeaders } from './ambiguous-headers.ts'
 import { ConnectionCheck, misdirected } from './connection-check.ts'
+import { firstHopOf, isForwarded } from './forwarded-client.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { PathGuards } from './path-guards.ts'
@@ -255,13 +258,18 @@ export class EdgeRouter {
   /**
    * Returns the route of a request, or the response that the entry point itself gives.
    *
+   * @param arrival - The entry point of the connection.
    * @param head - The head from which `request` was loaded.
    */
   resolve(
     request: EdgeRequest,
-    entryPoint: EntryPoint,
+    arrival: EntryPoint,
     head: RequestHead,
+    peer: DownstreamPeer,
   ): CompiledRoute | DirectResponse {
+    const entryPoint = this.entryPointFor(request, arrival, head, peer)
+    if (entryPoint === undefined) return edgeReplies.noRoute
+
     const { ambiguousHeaders } = entryPoint
     const wasAmbiguous = ambiguousHeaders !== undefined && removeAmbiguousHeaders(request.fields)
     if (wasAmbiguous && ambiguousHeaders === 'reject') return edgeReplies.ambiguousHeader
@@ -281,12 +289,49 @@ export class EdgeRouter {
 
     const port = entryPoint.redirectToHttpsPort
     if (port === undefined || request.isTls || request.isForwardedHttps) {
-      return this.#resolveRoute(request, entryPoint, head)
+      return this.#resolveRoute(request, entryPoint, head, arrival)
     }
 
     // A task that orders its own certificate may have none yet with which to answer over HTTPS.
     const challenged = isChallenge ? this.#findRoute(request, entryPoint, head) : null
     return challenged ?? this.#redirectToHttps(request, head, port)
+  }
+
+  /**
+   * Returns the entry point whose routes and settings a request gets. On a private one, that is the public
+   * entry point of the port, if any, for a public site and for a request that a proxy makes for a stranger.
+   */
+  entryPointFor(
+    request: EdgeRequest,
+    arrival: EntryPoint,
+    { fields }: RequestHead,
+    peer: DownstreamPeer,
+  ): EntryPoint | undefined {
+    const { privacy } = arrival
+    if (privacy === undefined) return arrival
+    const open = this.#edge?.entryPoints.find(({ name }) => name === privacy.publicEntryPoint)
+
+    if (isForwarded(fields)) {
+      const client = firstHopOf(fields, peer)
+      const { privateAddresses } = this.#deps.routes
+      if (client === null || !privateAddresses.admitsClient(privacy.listen, client)) return open
+    }
+    return open !== undefined && this.#isPublicSite(request, arrival, open) ? open : arrival
+  }
+
+  /** Whether a route of `open` takes a request of `own`. A private route that names its host gives way to none. */
+  #isPublicSite(request: EdgeRequest, own: EntryPoint, open: EntryPoint): boolean {
+    const redirects = own.redirectToHttpsPort !== undefined && !request.isTls
+    if (redirects || (own.ownsPing === true && isPing(request))) return false
+
+    const scheme = request.isTls ? 'tls' : 'cleartext'
+    const ownRoute = this.#indexes.get(own.name)?.[scheme].index.find(request)
+    if (!ownRoute) return true
+    const { entryPoints, matcher } = ownRoute.config
+    if (!entryPoints.includes(open.name) && hostsOf(matcher).length > 0) return false
+
+    const publicRoute = this.#indexes.get(open.name)?.[scheme].index.find(request)
+    return (publicRoute?.rank ?? Infinity) < ownRoute.rank
   }
 
   /**
@@ -313,13 +358,14 @@ export class EdgeRouter {
     request: EdgeRequest,
     entryPoint: EntryPoint,
     head: RequestHead,
+    arrival: EntryPoint,
   ): CompiledRoute | DirectResponse {
     const found =
       this.#findRoute(request, entryPoint, head) ??
       (isPing(request) ? this.pingReply : edgeReplies.noRoute)
     if (!request.isTls) return found
 
-    const check = this.#checks.getOrInsertComputed(entryPoint.name, this.#createCheck)
+    const check = this.#checks.getOrInsertComputed(arrival.name, this.#createCheck)
     return check?.review(request, found instanceof CompiledRoute ? found.config : null) ?? found
   }
 

@@ -20,7 +20,6 @@ import type { WaitingDownload } from '../limits/stalled-downloads.ts'
 import type { ConnectionLimiter } from '../listener/connection-limiter.ts'
 import type { InternalCall, InternalCalls } from '../upstream/internal-calls.ts'
 import type { PortListener } from '../listener/listener-manager.ts'
-import { PrivateAddresses } from '../listener/private-addresses.ts'
 import { ProxyProtocolReader } from '../listener/proxy-protocol-reader.ts'
 import type { TrafficStatsMap } from '../stats/traffic-stats.ts'
 import type { Listener, Route } from '../upstream/route-index.ts'
@@ -58,7 +57,6 @@ export class TcpListener implements PortListener {
   /** The compiled routes of the port's entry points, by name. */
   readonly #entryRoutes = new Map<string, ConnectionRoutes>()
   readonly #compileEntryRoutes = (name: string) => new ConnectionRoutes(this.#edge, name)
-  readonly #privateAddresses: PrivateAddresses
   #httpConnections = 0
   #options: ListenerOptions | null = null
   #trustedProxies = new TrustedProxies([])
@@ -77,7 +75,6 @@ export class TcpListener implements PortListener {
   constructor(port: number, deps: TcpListenerDeps) {
     this.#port = port
     this.#deps = deps
-    this.#privateAddresses = new PrivateAddresses(deps.clock)
     this.#relays = new IdleTimeout(deps.clock, 0, (relay) => relay.reset())
     this.onRoutesChanged()
   }
@@ -93,8 +90,8 @@ export class TcpListener implements PortListener {
    * connections outlive the listening socket.
    */
   bind(spec: ListenSpec, onFailed: (code: string) => void): () => void {
-    const { loop, onExhausted } = this.#deps
-    this.#privateAddresses.expire()
+    const { loop, routes, onExhausted } = this.#deps
+    routes.privateAddresses.expire()
     const id = loop.listen(spec, {
       onListening: () => {},
       onListenFailed: onFailed,
@@ -151,20 +148,34 @@ export class TcpListener implements PortListener {
     return this.#entryRoutes.getOrInsertComputed(entryPoint?.name ?? '', this.#compileEntryRoutes)
   }
 
-  /** Returns the listener of a new connection. The address of a private entry point leads to no other. */
-  #listenerOf(conn: Conn): Listener | undefined {
-    const { loop, routes } = this.#deps
+  /**
+   * Returns the listener of a client's connection. Of the entry points on the dialled address, a private one
+   * that admits the client comes first, then any other with that address, and then the one without an address.
+   */
+  #listenerOf(conn: Conn, client: string): Listener | undefined {
+    const { loop, routes, listenerStats } = this.#deps
     const open = routes.listener(this.#port)
     if (open?.config.privateEntryPoints === undefined) return open
 
     const { host } = loop.localAddress(conn)
-    const addresses = this.#privateAddresses
-    const own = routes
+    const addresses = routes.privateAddresses
+    const atHost = routes
       .privateListeners(this.#port)
-      .find(({ listen }) => addresses.has(listen, host))
-    if (own === undefined) return isPrivatePort(open.config) ? undefined : open
-    if (addresses.admits(own.listen, host, loop.arrivalLink(conn))) return own
-    this.#deps.listenerStats.of(own.key).failed += 1
+      .filter((it) => addresses.has(it.listen, host))
+    if (atHost.length === 0) return isPrivatePort(open.config) ? undefined : open
+
+    const link = loop.arrivalLink(conn)
+    const reached = atHost.filter(({ listen }) => addresses.admitsLink(listen, host, link))
+    const admitsClient = ({ entryPoint }: Listener): boolean =>
+      entryPoint?.privacy !== undefined && addresses.admitsClient(entryPoint.privacy.listen, client)
+    const chosen = reached.find(admitsClient) ?? reached.find((it) => !it.entryPoint?.privacy)
+    if (chosen !== undefined) return chosen
+
+    const isPublic = reached.some(
+      (it) => it.entryPoint?.privacy?.publicEntryPoint === open.config.entryPoint,
+    )
+    if (isPublic) return open
+    listenerStats.of(open.key).failed += 1
     return undefined
   }
 
@@ -176,11 +187,11 @@ export class TcpListener implements PortListener {
       return this.#acceptCall(conn, dialled)
     }
 
-    const listener = this.#listenerOf(conn)
-    if (listener === undefined) return null
     const { host } = loop.remoteAddress(conn)
     // The client has already reset the connection, so the kernel no longer has its address.
     if (host === '') return null
+    const listener = this.#listenerOf(conn, host)
+    if (listener === undefined) return null
 
     const isProxy = this.#proxyProtocolSenders.has(host)
     const admitted = isProxy ? null : this.#admit(host, listener)
@@ -191,7 +202,7 @@ export class TcpListener implements PortListener {
     const stream = new DownstreamSocket(loop, conn, traffic)
     stream.setKeepAlive(this.#keepAlive)
     // Both paths start later, because the loop first has to register the returned handler.
-    if (admitted === null) this.#readProxyHeader(stream, listener)
+    if (admitted === null) this.#readProxyHeader(conn, stream, listener)
     else {
       loop.defer(() =>
         this.#serve({ stream, key: admitted.key, permit: admitted.permit, traffic }, listener),
@@ -250,7 +261,7 @@ export class TcpListener implements PortListener {
     permit.release()
   }
 
-  #readProxyHeader(stream: DownstreamSocket, listener: Listener): void {
+  #readProxyHeader(conn: Conn, stream: DownstreamSocket, listener: Listener): void {
     const { loop, clock } = this.#deps
     const reader = new ProxyProtocolReader(stream, {
       // An HTTP proxy may identify its clients with X-Forwarded-For instead.
@@ -259,7 +270,7 @@ export class TcpListener implements PortListener {
       clock,
       onAccepted: () => {
         this.#headerReaders.delete(reader)
-        this.#admitProxied(stream, listener)
+        this.#admitProxied(conn, stream, listener)
       },
       onRejected: (reason) => {
         this.#headerReaders.delete(reader)
@@ -271,9 +282,13 @@ export class TcpListener implements PortListener {
     loop.defer(() => reader.start())
   }
 
-  #admitProxied(stream: DownstreamSocket, accepted: Listener): void {
-    const listener = this.#deps.routes.currentOf(accepted)
-    const admitted = listener && this.#admit(stream.remoteAddress.host, listener)
+  #admitProxied(conn: Conn, stream: DownstreamSocket, accepted: Listener): void {
+    const { host } = stream.remoteAddress
+    // A private entry point has admitted the proxy, and must admit its client too.
+    const listener = accepted.entryPoint?.privacy
+      ? this.#listenerOf(conn, host)
+      : this.#deps.routes.currentOf(accepted)
+    const admitted = listener && this.#admit(host, listener)
     if (!listener || !admitted) return stream.reset()
     this.#serve(
       { stream, ...admitted, traffic: this.#deps.listenerStats.of(listener.key) },

@@ -119,11 +119,15 @@ export const requiresCertificates = (edge: EdgeRoutes | undefined): boolean =>
 /** The TLS options of one entry point. A name without routes has those of the routes for any host. */
 export class TlsRequirements {
   readonly #own: HostOptions
+  /** For a private entry point: the options of the public sites on its port. */
+  readonly #public: HostOptions | undefined
   /** The routes of all entry points. Undefined unless a host may require a client certificate. */
   readonly #edge: EdgeRoutes | undefined
 
-  constructor(edge: EdgeRoutes | undefined, entryPoint: string) {
+  constructor(edge: EdgeRoutes | undefined, entryPoint: string, publicEntryPoint?: string) {
     this.#own = new HostOptions(edge, entryPoint)
+    this.#public =
+      publicEntryPoint === undefined ? undefined : new HostOptions(edge, publicEntryPoint)
     this.#edge = requiresCertificates(edge) ? edge : undefined
   }
 
@@ -141,7 +145,7 @@ export class TlsRequirements {
    * @param name - In lower case, without a trailing dot. Empty for a client that has sent none.
    */
   ofHost(name: string): TlsRequirement {
-    const own = this.#own.ofName(name) ?? this.#own.ofAnyHost
+    const own = this.#own.ofName(name) ?? this.#public?.ofName(name) ?? this.#own.ofAnyHost
     const clientAuth = this.#edge && requiredCertificateOfHost(this.#edge, name)
     if (clientAuth === undefined || coversClientAuth(own.clientAuth, clientAuth)) return own
     return combine(own, requirementOf({ isTls13Only: false, clientAuth }))

@@ -24,6 +24,7 @@ import {
   type UpstreamReadiness,
 } from '#wire/tables/route-table.ts'
 import { edgeUpstreamKey, listenerKey, type ListenerKey } from '#wire/ingress-series.ts'
+import { PrivateAddresses } from '../listener/private-addresses.ts'
 import { ControlStats } from '../stats/control-stats.ts'
 import { loginServersOf } from './login-servers.ts'
 import { containerCheckId } from './health-checker.ts'
@@ -45,13 +46,13 @@ export interface Listener {
   readonly route: Route
   /** The edge's entry point on this port. Null if the port is published by a service. */
   readonly entryPoint: EntryPoint | null
-  /** For a private entry point: its addresses, subnets and interfaces. */
+  /** For an entry point with an address: its addresses, subnets and interfaces. */
   readonly listen?: readonly string[]
   /** The table entry that it was derived from. */
   readonly config: ListenerConfig
 }
 
-/** The listener of a private entry point. It shares its options and counters with the port's own listener. */
+/** The listener of an entry point with an address. It shares its options and counters with the port's own listener. */
 export type PrivateListener = Listener & Required<Pick<Listener, 'listen'>>
 
 const noPrivateListeners: readonly PrivateListener[] = []
@@ -158,6 +159,7 @@ export class RouteIndex {
   readonly disruptions = new DisruptionTable()
   readonly pending: PendingRequests
   readonly neighbours: Neighbours
+  readonly privateAddresses: PrivateAddresses
   readonly #clock: Clock
   #table: RouteTable | null = null
   #listeners = { tcp: new Map<number, Listener>(), udp: new Map<number, Listener>() }
@@ -185,6 +187,7 @@ export class RouteIndex {
     this.#clock = clock
     this.pending = new PendingRequests(clock, this.disruptions)
     this.neighbours = new Neighbours(clock)
+    this.privateAddresses = new PrivateAddresses(clock)
     this.requestWake = requestWake
   }
 
@@ -236,13 +239,16 @@ export class RouteIndex {
 
   /**
    * Returns what has taken the place of a connection's listener in the current table. A connection never
-   * passes to or from a private entry point, and loses one whose addresses have changed.
+   * passes to or from an entry point with an address, and loses one that has other addresses or has become private.
    */
   currentOf({ port, route, entryPoint, listen }: RequestListener): Listener | undefined {
     if (route.upstream.isInternal) return this.internalListener(route.upstream.key)
     if (listen !== undefined) {
       return this.privateListeners(port).find(
-        (it) => it.entryPoint?.name === entryPoint?.name && hasSameItems(it.listen, listen),
+        (it) =>
+          it.entryPoint?.name === entryPoint?.name &&
+          !it.entryPoint?.privacy === !entryPoint?.privacy &&
+          hasSameItems(it.listen, listen),
       )
     }
     const current = this.listener(port)

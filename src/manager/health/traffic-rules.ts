@@ -133,8 +133,8 @@ function* portProblems(
     const { address, by, from } = takenAddress
     yield {
       severity: 'error',
-      what: `the private entry point ${by} takes ${port} of the node's address ${address}, so the sites of ${from} do not answer there`,
-      hint: `give it another address or port with \`meshctl edge update --entrypoint-add ${by}=ADDRESS:PORT\``,
+      what: `the entry point ${by} takes ${port} of the node's address ${address}, so the sites of ${from} do not answer there`,
+      hint: `give it another address or port, or name its subnet to make it private, with \`meshctl edge update --entrypoint-add ${by}=ADDRESS:PORT\``,
     }
   }
 

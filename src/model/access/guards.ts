@@ -6,9 +6,10 @@ import { parseHttpUrl } from '../edge/http-url.ts'
 import { guardChecksOf, type GuardCheck } from '../edge/link/guards.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
 import { isGuard, middlewareRows, type Middleware } from '../edge/middleware.ts'
+import { isPrivateEntryPoint } from '../edge/private-entry-points.ts'
 import type { Matcher } from '../edge/route-model.ts'
 import { termsOf, type RuleTerm } from '../edge/rule-overlap.ts'
-import { isBuiltInEntryPoint, type EntryPointSettings } from '../edge/settings.ts'
+import type { EdgeSettings, EntryPointSettings } from '../edge/settings.ts'
 import type { AccessGuard } from './way.ts'
 
 /** Lists the guards of one alternative of a router's rule. */
@@ -25,15 +26,14 @@ function allowListAmong(condition: Matcher): Middleware[] {
   return [{ kind: 'ip-allow-list', ranges, rejectStatus: 404 }]
 }
 
-/**
- * Returns the guard that a private entry point is, or an empty list. `web` and `websecure` are none, because
- * they serve the public sites: a router may forward the internet to their address.
- */
-export const guardOfEntryPoint: (entryPoint: EntryPointSettings) => AccessGuard[] = memoize(
-  ({ Name, Listen }: EntryPointSettings) =>
-    Listen && !isBuiltInEntryPoint(Name)
-      ? guardOfCheck({ kind: 'entry-point', listen: Listen })
-      : [],
+/** Returns the guard that a private entry point is, or an empty list for any other. */
+export const guardOfEntryPoint = (
+  entryPoint: EntryPointSettings,
+  settings: EdgeSettings,
+): AccessGuard[] => (isPrivateEntryPoint(entryPoint, settings) ? guardOfListen(entryPoint) : [])
+
+const guardOfListen = memoize(({ Listen = [] }: EntryPointSettings) =>
+  coversAddressFamily(Listen) ? [] : guardOfCheck({ kind: 'entry-point', listen: Listen }),
 )
 
 /** Returns the guard that a middleware is, or an empty list. */

@@ -114,7 +114,10 @@ export class RouteWays {
   #wayOf(linked: LinkedRouter, term: RuleTerm, input: WayInput): RouterWay {
     const { entryPoint, scheme, port } = input
     const settings = findEntryPoint(this.#settings, entryPoint)
-    const guards = [...(settings ? guardOfEntryPoint(settings) : []), ...guardsOf(linked, term)]
+    const guards = [
+      ...(settings ? guardOfEntryPoint(settings, this.#settings) : []),
+      ...guardsOf(linked, term),
+    ]
     const lacksTls = scheme === 'http' && guards.some(({ check }) => check.kind === 'certificate')
 
     const usual = scheme === 'http' ? httpEntryPoint : httpsEntryPoint
@@ -136,7 +139,7 @@ export class RouteWays {
     }
   }
 
-  /** Limits the clients of an internal or private entry point to those that reach it. */
+  /** Limits the clients of an entry point that is internal, or has an address, to those that reach it. */
   #within(entryPoint: string, kind: 'anyone' | 'proxies' | 'nobody'): AccessClients {
     const on = findEntryPoint(this.#settings, entryPoint)?.Listen
     if (on !== undefined && kind !== 'nobody') return { kind, on }

@@ -42,7 +42,7 @@ export type AccessClients =
        * all the same, because a tunnel on such a network usually brings the internet's requests.
        */
       readonly through?: readonly string[]
-      /** For a private entry point: its addresses, subnets and interfaces. */
+      /** For an entry point with an address: its addresses, subnets and interfaces. */
       readonly on?: readonly string[]
     }
   | {
@@ -108,7 +108,7 @@ const wayKeys = new WeakMap<AccessWay, string>()
 export const wayKeyOf = (way: AccessWay): string => wayKeys.getOrInsertComputed(way, buildWayKey)
 
 function buildWayKey({ destination, port, address, route, guards }: AccessWay): string {
-  // Private entry points can share a port, and so an address.
+  // A private entry point can share its port, and so an address, with a public one.
   const isPrivate = guards.some(({ check }) => check.kind === 'entry-point')
   const place = isPrivate ? `${address} on ${route?.entryPoint}` : address
   const fields = route?.term.conditions.filter(isFieldCondition) ?? []

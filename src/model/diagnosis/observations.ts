@@ -72,7 +72,7 @@ export interface PortObservation {
   readonly wakesService?: boolean
   /** What `mesh.ingress.PORT.listen` or a private entry point names, and the node does not have now. */
   readonly missingAddresses?: readonly string[]
-  /** The node's advertised address, if the private entry point `by` takes it from the sites of `from`. */
+  /** The node's advertised address, if the entry point `by` takes it from the sites of `from`. */
   readonly takenAddress?: { readonly address: string; readonly by: string; readonly from: string }
   /**
    * Why the node could not connect to its own port, or null. UDP is not probed, because it has no

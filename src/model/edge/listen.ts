@@ -1,4 +1,4 @@
-// Where a private entry point listens: on the addresses of a node that its addresses, subnets and
+// Where an entry point with an address listens: on the addresses of a node that its addresses, subnets and
 // interfaces select, and on one for the edge's aliases.
 import { canonicalIp, isBindableIp, isInRanges, parseIpRange } from '#mesh/base/ip-address.ts'
 import type { EdgeSettings, EntryPointSettings } from './settings.ts'
@@ -53,7 +53,7 @@ export function selectAddresses<Address extends InterfaceAddress>(
 export const isAliasTarget = (address: string): boolean => address.startsWith('169.254.109.')
 
 /**
- * Returns the address at which aliases reach a private entry point, or undefined unless an alias names it
+ * Returns the address at which aliases reach an entry point with `Listen`, or undefined unless an alias names it
  * in its `Ports`. It follows `internalEdgeAddress`, and differs between the entry points of one port.
  */
 export function aliasTargetOf(

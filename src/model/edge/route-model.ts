@@ -75,6 +75,16 @@ export interface EntryPoint {
    * challenges that are not the edge's own.
    */
   readonly fallback?: { readonly cleartext: HttpRoute; readonly tls: TcpRoute }
+  /** Present for a private entry point. */
+  readonly privacy?: EntryPointPrivacy
+}
+
+/** Whom a private entry point admits, and what else they get. */
+export interface EntryPointPrivacy {
+  /** Its addresses, subnets and interfaces; see `admittedRangesOf`. */
+  readonly listen: readonly string[]
+  /** The name of the public entry point on its port, whose sites its clients get too. */
+  readonly publicEntryPoint?: string
 }
 
 interface RouteBase {

@@ -262,8 +262,8 @@ export interface EntryPointSettings {
   /** It is open only at the edge's aliases, like a port of Traefik that was not published. */
   readonly IsInternal?: true
   /**
-   * Makes it a private entry point, which is open only on these addresses, subnets and interfaces of a
-   * node. It may share its port with other entry points.
+   * It is open only on these addresses, subnets and interfaces of a node, and may share its port with
+   * other entry points. See `isPrivateEntryPoint`.
    */
   readonly Listen?: readonly string[]
 }

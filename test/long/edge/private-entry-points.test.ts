@@ -170,7 +170,11 @@ test(
     await assertPrivate()
     assert.equal(await statusOf(server, vpnAddress, 'docs'), '200')
     assert.match(await meshctl('access'), /docs\.test.*who can reach wg0/)
-    assert.match(await meshctl('route explain https://docs.test'), /vpn, port 443 .*only on wg0/)
+    assert.equal(await statusOf(colleague, vpnAddress, 'shop'), '200')
+    assert.match(
+      await meshctl('route explain https://docs.test --client 10.81.0.2'),
+      /vpn, port 443 .*only on wg0/,
+    )
     const lift = await tryMeshctl('service update --label-rm mesh.route.entrypoints docs')
     assert.equal(lift.code, 4, lift.stderr)
 

@@ -2,9 +2,11 @@
 import { hasSameItems, type RouterDeclaration } from '../declarations.ts'
 import { isHostName } from '../read/mesh-route.ts'
 import { redirectToHttps } from '../middleware.ts'
+import { isPrivateEntryPoint, publicEntryPointBeside } from '../private-entry-points.ts'
 import type {
   EdgeRoutes,
   EntryPoint,
+  EntryPointPrivacy,
   HttpRoute,
   Matcher,
   RespondAction,
@@ -12,7 +14,13 @@ import type {
   UdpRoute,
 } from '../route-model.ts'
 import { redirectOf } from '../read/router-defaults.ts'
-import { defaultsOf, httpEntryPoint, httpsPortOf, type EdgeSettings } from '../settings.ts'
+import {
+  defaultsOf,
+  httpEntryPoint,
+  httpsPortOf,
+  type EdgeSettings,
+  type EntryPointSettings,
+} from '../settings.ts'
 import {
   isServed,
   isTlsCatchAll,
@@ -115,7 +123,8 @@ const upstreamKeyOf = ({ target }: LinkedRouter): string =>
 const isCertifiable = (name: string): boolean => isHostName(name) && /\.[a-z][^.]*$/.test(name)
 
 function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
-  return settings.EntryPoints.map(({ Name, Protocol, Port }) => {
+  return settings.EntryPoints.map((entryPoint) => {
+    const { Name, Protocol, Port } = entryPoint
     const to = redirectOf(settings, Name)
     const port = settings.EntryPoints.find((one) => one.Name === to)?.Port ?? Number(to?.slice(1))
     const ambiguousHeaders = defaultsOf(settings, Name).AmbiguousHeaders
@@ -126,8 +135,16 @@ function entryPointsOf(settings: EdgeSettings): EntryPoint[] {
       ...(port > 0 && { redirectToHttpsPort: port }),
       ...(Name === settings.PingEntryPoint && { ownsPing: true }),
       ...(ambiguousHeaders && { ambiguousHeaders }),
+      ...(isPrivateEntryPoint(entryPoint, settings) && {
+        privacy: privacyOf(entryPoint, settings),
+      }),
     }
   })
+}
+
+function privacyOf(entryPoint: EntryPointSettings, settings: EdgeSettings): EntryPointPrivacy {
+  const publicEntryPoint = publicEntryPointBeside(entryPoint, settings)?.Name
+  return { listen: entryPoint.Listen ?? [], ...(publicEntryPoint && { publicEntryPoint }) }
 }
 
 const forbidden: RespondAction = { kind: 'respond', status: 403 }

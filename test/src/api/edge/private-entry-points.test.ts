@@ -1,10 +1,13 @@
 // Private entry points against the API of a fake cluster. `test/long/edge` has the real interfaces.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { isInRanges } from '#mesh/base/ip-address.ts'
 import { withReachableChallenge } from '#model/certificates/challenge-choice.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import type { AcmeSettings } from '#model/edge/acme-settings.ts'
 import { selectAddresses } from '#model/edge/listen.ts'
+import { admittedRangesOf, isPrivateEntryPoint } from '#model/edge/private-entry-points.ts'
+import { defaultEdgeSettings, type EntryPointSettings } from '#model/edge/settings.ts'
 import { entryPointListeners } from '#node/routing/derive-edge.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -56,7 +59,7 @@ test('entry points share a port only on different addresses', async () => {
   )
 
   assert.match((await add('other=wg0:443')).err, /vpn and other both use port 443\/tcp on wg0/)
-  assert.match((await add('dns=wg0:53/udp')).err, /only a TCP entry point can be private/)
+  assert.match((await add('dns=wg0:53/udp')).err, /only a TCP entry point can have one/)
   assert.match((await add('x=wg0:81/internal')).err, /open only at aliases/)
   for (const place of ['0.0.0.0', '[::]', '10.8.0', '10.8.0.1/33', 'wg0+', 'localhost']) {
     assert.match((await add(`x=${place}:81`)).err, /one address, a CIDR or an interface/, place)
@@ -69,6 +72,8 @@ test('a site of mesh.route is only on the entry points that it names', async () 
     compiledEdgeOf(catalogOf(api))?.routes.http.map((it) => `${it.name} ${it.entryPoints.join()}`)
   assert.deepEqual(routes(), ['wiki.test@mesh vpn', 'w.test@mesh vpn'])
   assert.match((await run(api, 'access')).out, /anyone who can reach wg0 +limit to wg0/)
+
+  assert.match((await run(api, 'route ls')).out, /wiki\.test +vpn +terminate/)
 
   // Whatever makes the site public needs an answer.
   for (const line of [
@@ -102,16 +107,88 @@ test('a wider private entry point needs an answer for each site that was private
   await succeeded(run(api, `service create -d --name shop --route shop.test:80 ${both} x`))
   const set = (value: string) => run(api, `edge update --entrypoint-add vpn=${value}`)
 
-  for (const value of ['0.0.0.0/0:443', 'wg0+eth0:443', 'eth0:443', 'wg0+eth0:8443']) {
+  for (const value of ['wg0+eth0:443', 'eth0:443', 'wg0+eth0:8443']) {
     const { code, err } = await set(value)
     assert.equal(code, 4, value)
     assert.match(err, /opens wiki\.test .* vpn loses its limit to wg0 \(risk guard:wiki\.test:/)
     assert.doesNotMatch(err, /guard:shop/)
   }
 
+  assert.match((await set('0.0.0.0/0:443')).err, /risk guard:wiki\.test:/)
+
   await succeeded(set('wg0+10.8.0.0/24:443 --accept guard:wiki.test:wiki'))
   await succeeded(set('10.8.0.1:443'))
-  await succeeded(set('10.8.0.1:8443'))
+  assert.match((await set('10.8.0.1:8443')).err, /risk guard:wiki\.test:/)
+})
+
+const other = (more: Partial<EntryPointSettings>): EntryPointSettings[] => [
+  { Name: 'other', Protocol: 'tcp', Port: 8443, ...more },
+]
+
+const isPrivate = (
+  Listen: string[],
+  Port: number,
+  Name = 'x',
+  others: EntryPointSettings[] = [],
+) => {
+  const entryPoint = { Name, Protocol: 'tcp', Port, Listen } as const
+  const EntryPoints = [...defaultEdgeSettings.EntryPoints, ...others, entryPoint]
+  return isPrivateEntryPoint(entryPoint, { EntryPoints })
+}
+
+test('only a subnet, an interface, or a private address beside a public entry point is private', () => {
+  assert.ok(isPrivate(['eth0'], 8443) && isPrivate(['203.0.113.0/24'], 8443))
+  assert.ok(
+    isPrivate(['10.8.0.1'], 443) && isPrivate(['100.64.0.1'], 443) && isPrivate(['fd00::1'], 80),
+  )
+  assert.ok(isPrivate(['10.8.0.1'], 8443, 'x', other({ Listen: ['203.0.113.1'] })))
+  assert.ok(!isPrivate(['203.0.113.1'], 443) && !isPrivate(['10.8.0.1'], 8443))
+  assert.ok(!isPrivate(['eth0'], 443, 'websecure'))
+  for (const more of [
+    { Listen: ['10.9.0.1'] },
+    { IsInternal: true },
+    { Protocol: 'udp' },
+  ] as const) {
+    assert.ok(!isPrivate(['10.8.0.1'], 8443, 'x', other(more)), JSON.stringify(more))
+  }
+})
+
+test("a private entry point admits the private ranges, its subnets, and its interface's IPv6 subnets", () => {
+  const ranges = admittedRangesOf(
+    ['eth0', '198.51.100.0/24', '192.0.2.1'],
+    [
+      { address: '203.0.113.1', prefixLength: 24 },
+      { address: '2001:db8:1::1', prefixLength: 64 },
+    ],
+  )
+  const admitted = [
+    '10.1.2.3',
+    '172.31.0.1',
+    '100.100.0.1',
+    'fd00::9',
+    '198.51.100.9',
+    '2001:db8:1::9',
+  ]
+  const refused = [
+    '203.0.113.9',
+    '192.0.2.1',
+    '172.32.0.1',
+    '240.0.0.1',
+    '2001:db8:2::9',
+    'unknown',
+  ]
+  assert.deepEqual(
+    [...admitted, ...refused].filter((it) => isInRanges(it, ranges)),
+    admitted,
+  )
+})
+
+test('an address that only says where to listen is no guard', async () => {
+  await using api = await startEdge()
+  await succeeded(
+    run(api, 'edge update --entrypoint-add vpn=10.8.0.1:8443 --accept guard:wiki.test:wiki'),
+  )
+  assert.match((await run(api, 'access')).out, /anyone who can reach 10\.8\.0\.1 +none/)
 })
 
 test('ACME takes a challenge that can reach the edge', async () => {

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
-import { test } from 'node:test'
+import { test, type TestContext } from 'node:test'
 import { bindAddressesOf } from '#ingress/listener/bind-address.ts'
 import { currentAddresses } from '#ingress/listener/private-addresses.ts'
+import type { HttpRoute } from '#model/edge/route-model.ts'
+import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { EntryFixture } from './entry-fixture.ts'
@@ -28,8 +30,8 @@ function tableOf({ node, port }: EntryFixture, task: string, hasOpen = true): Ro
   }
 }
 
-async function statusOf(socket: Socket, host: string): Promise<string> {
-  socket.write(`HEAD / HTTP/1.1\r\nHost: ${host}\r\n\r\n`)
+async function statusOf(socket: Socket, host: string, field = 'Accept: */*'): Promise<string> {
+  socket.write(`HEAD / HTTP/1.1\r\nHost: ${host}\r\n${field}\r\n\r\n`)
   return String(await once(socket, 'data')).slice(9, 12)
 }
 
@@ -71,4 +73,101 @@ test('a port with only private entry points binds only what the node has of them
   assert.deepEqual(hostsOf(false, '::'), [privateHost])
   assert.deepEqual(hostsOf(true, '::'), ['::'])
   assert.deepEqual(hostsOf(true, '192.0.2.1'), ['192.0.2.1', privateHost])
+})
+
+/** Starts an edge whose private entry point `vpn` has the same address as `main`. Loopback is a private range. */
+async function openShared(
+  t: TestContext,
+  options: Partial<IngressOptions>,
+  { hasOpen = true, more = [] as HttpRoute[] } = {},
+): Promise<() => Socket> {
+  const edge = await EntryFixture.open(t)
+  const task = await edge.tasks.serve((socket) =>
+    socket.on('data', () => socket.write('HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n')),
+  )
+  const { edge: routes = assert.fail(), listeners, ...table } = tableOf(edge, task, hasOpen)
+  const privacy = { listen: [privateHost], ...(hasOpen && { publicEntryPoint: 'main' }) }
+  const entryPoints = routes.entryPoints.map((it) => (it.name === 'vpn' ? { ...it, privacy } : it))
+  edge.node.worker.receive({
+    kind: 'routes',
+    table: {
+      ...table,
+      edge: { ...routes, entryPoints, http: [...more, ...routes.http] },
+      listeners: listeners.map((it) => ({ ...it, options: { ...it.options, ...options } })),
+    },
+  })
+  edge.node.listen([{ protocol: 'tcp', host: privateHost, port: edge.port }])
+  return () => edge.tasks.client(privateHost, edge.port)
+}
+
+const statusesOf = async (socket: Socket, field?: string): Promise<string> =>
+  `${await statusOf(socket, 'wiki.test', field)} ${await statusOf(socket, 'shop.test', field)}`
+
+test('a tunnel that is no trusted proxy gets only the public sites', async (t) => {
+  const socket = (await openShared(t, {}))()
+  assert.equal(await statusesOf(socket), '200 200')
+  for (const field of [
+    'X-Forwarded-For: 10.0.0.7',
+    'Forwarded: for=10.0.0.7',
+    'X-Real-IP: 10.0.0.7',
+    'X-Forwarded-Proto: http',
+    'CF-Connecting-IP: 203.0.113.9',
+    'Via: 1.1 tunnel',
+  ]) {
+    assert.equal(await statusesOf(socket, field), '404 200', field)
+  }
+  assert.equal(await statusesOf(socket), '200 200')
+})
+
+test('a trusted proxy gets a private site only for an admitted client', async (t) => {
+  const socket = (await openShared(t, { trust: ['127.0.0.0/8'], proxyProtocolTrust: [] }))()
+  for (const hops of ['10.0.0.7', 'fd00::7', '10.0.0.7, 127.0.0.9']) {
+    assert.equal(await statusesOf(socket, `X-Forwarded-For: ${hops}`), '200 200', hops)
+  }
+  for (const hops of [
+    '203.0.113.9',
+    '10.0.0.7, 203.0.113.9',
+    '203.0.113.9, 10.0.0.7',
+    'unknown',
+    '',
+  ]) {
+    assert.equal(await statusesOf(socket, `X-Forwarded-For: ${hops}`), '404 200', hops)
+  }
+  assert.equal(await statusesOf(socket, 'X-Real-IP: 203.0.113.9'), '404 200')
+})
+
+const from = (socket: Socket, client: string): Socket => {
+  socket.write(`PROXY TCP4 ${client} 192.0.2.1 40000 80\r\n`)
+  return socket
+}
+
+test('a stranger gets the public entry point of the port, or nothing', async (t) => {
+  const options = { proxyProtocolTrust: ['127.0.0.0/8'] }
+
+  const shared = await openShared(t, options)
+  assert.equal(await statusesOf(from(shared(), '192.168.1.9')), '200 200')
+  assert.equal(await statusesOf(from(shared(), '203.0.113.9')), '404 200')
+
+  const alone = await openShared(t, options, { hasOpen: false })
+  assert.equal(await statusesOf(from(alone(), '192.168.1.9')), '200 404')
+  assert.equal(await statusesOf(alone(), 'X-Forwarded-For: 203.0.113.9'), '404 404')
+  await assert.rejects(statusesOf(from(alone(), '203.0.113.9')), /ECONNRESET|EPIPE/)
+})
+
+const answering = (host: string, entryPoints: string[], status: number): HttpRoute => ({
+  ...hostRoute(host, 'task', false),
+  name: `${host} ${status}`,
+  entryPoints,
+  action: { kind: 'respond', status },
+})
+
+test('a private route that names its host comes first, and otherwise the priority decides', async (t) => {
+  const more = [
+    answering('wiki.test', ['main'], 401),
+    answering('both.test', ['main'], 402),
+    answering('both.test', ['main', 'vpn'], 410),
+  ]
+  const socket = (await openShared(t, {}, { more }))()
+  assert.equal(await statusOf(socket, 'wiki.test'), '200')
+  assert.equal(await statusOf(socket, 'both.test'), '402')
 })

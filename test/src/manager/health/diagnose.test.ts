@@ -943,7 +943,7 @@ test('an address to listen on is reported only if every node lacks it', () => {
   assert.doesNotMatch(findingsOf({ observations, results: { n3: silent } }).join(), /10\.0\.0\.7/)
 })
 
-test("a private entry point that takes a node's address from the public sites is an error", () => {
+test("an entry point that takes a node's address from the public sites is an error", () => {
   const takenAddress = { address: '10.0.0.7', by: 'lan', from: 'web' }
   const observations = { n1: { ports: [{ ...webPort, takenAddress }] } }
   assert.match(
