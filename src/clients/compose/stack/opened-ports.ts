@@ -4,6 +4,7 @@ import type { PortConfig, ServiceSpec } from '#model/docker.ts'
 import { parseMeshLabels } from '#model/labels/mesh-labels.ts'
 import { listenAddressesOf, portView } from '#model/service.ts'
 import { withNetworkNames, type DeployedState, type StackPlan } from './plan.ts'
+import type { Stack } from './stack.ts'
 
 /** A published port of a service. */
 export interface OpenedPort {
@@ -31,6 +32,28 @@ export function internalPortsOf(plan: StackPlan, state: DeployedState): OpenedPo
     const { Networks = [] } = withNetworkNames(spec, state.networks).TaskTemplate
     const isInternal = Networks.length > 0 && Networks.every(({ Target }) => internal.has(Target))
     return isInternal ? outsidePortsOf(spec) : []
+  })
+}
+
+/**
+ * Lists the ports whose tasks would see IPv6 clients under an IPv4 address, although their network has
+ * `enable_ipv6`. Deployed ports count too, because the cluster does not store that key.
+ */
+export function disguisingPortsOf({ networks, services }: Stack): OpenedPort[] {
+  const withIpv6 = new Set(networks.filter(({ wantsIpv6 }) => wantsIpv6).map(({ name }) => name))
+  return services.flatMap(({ spec }) => {
+    if (!spec.TaskTemplate.Networks?.some(({ Target }) => withIpv6.has(Target))) return []
+
+    const mesh = parseMeshLabels(spec.Labels ?? {})
+    return outsidePortsOf(spec).filter(({ port }) => {
+      const addresses = listenAddressesOf(mesh, portView(port))
+      const takesIpv6 =
+        addresses.length === 0 || addresses.some((it) => it.includes(':') && !isLoopbackIp(it))
+      const { protocol, proxyProtocol = 'none' } = mesh.ingress.get(port.PublishedPort ?? 0) ?? {}
+      const sendsAddress =
+        port.Protocol !== 'udp' && (protocol === 'http' || proxyProtocol !== 'none')
+      return takesIpv6 && !sendsAddress
+    })
   })
 }
 

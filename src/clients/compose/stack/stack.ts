@@ -39,6 +39,8 @@ export interface StackNetwork {
   readonly name: string
   /** The spec to create the network from. Null for an external network. */
   readonly spec: NetworkSpec | null
+  /** Present if it has `enable_ipv6`, with which Compose shows a service its IPv6 clients. */
+  readonly wantsIpv6?: true
   readonly at: SourcePosition
 }
 
@@ -92,7 +94,11 @@ export function toStack(context: ConversionContext): Stack | null {
     .sort()
     .flatMap((key) => entryOf(project.networks, key) ?? [])
   const networks = usedNetworks.flatMap(
-    (network) => diagnostics.attempt(() => toNetwork(network, context)) ?? [],
+    (network) =>
+      diagnostics.attempt(() => ({
+        ...toNetwork(network, context),
+        ...(network.enable_ipv6 && { wantsIpv6: true as const }),
+      })) ?? [],
   )
 
   checkNames(

@@ -1,8 +1,10 @@
 // The risks of a deploy that opens a port or a network which Compose would have kept closed.
 import {
+  disguisingPortsOf,
   internalPortsOf,
   openedPortsOf,
   unaddressedPortsOf,
+  type OpenedPort,
 } from '../../compose/stack/opened-ports.ts'
 import type { DeployedState, StackPlan } from '../../compose/stack/plan.ts'
 import type { Stack } from '../../compose/stack/stack.ts'
@@ -15,20 +17,30 @@ import type { Session } from '../session/session.ts'
 /** Stands for a port whose number the cluster will choose. */
 const firstDynamicPort = 30_000
 
+const internalRisk = ({ service, name }: OpenedPort): NamedRisk => ({
+  id: `guard:port/${name}:${service}`,
+  text: `${service} has only internal networks, so Compose would keep its port ${name} closed, but meshd opens it`,
+  remedy: 'remove the port, or publish it on 127.0.0.1',
+})
+
+const ipv6Risk = ({ service, name }: OpenedPort): NamedRisk => ({
+  id: `guard:ipv6/${name}:${service}`,
+  text: `despite enable_ipv6, ${service} would see the IPv6 clients of its port ${name} under IPv4 addresses that many programs take for local ones`,
+  remedy:
+    'publish the port on 0.0.0.0, or pass the real address with mesh.ingress.PORT.protocol=http or mesh.ingress.PORT.proxy-protocol=v2',
+})
+
 /** Finds what internal networks, a rule in `DOCKER-USER` or an engine's settings would fail to close. */
 export async function findPortRisks(
   session: Session,
-  { isSwarmCompatible }: Stack,
+  stack: Stack,
   plan: StackPlan,
   state: DeployedState,
 ): Promise<NamedRisk[]> {
-  const ofNetworks = (isSwarmCompatible ? [] : internalPortsOf(plan, state)).map(
-    ({ service, name }): NamedRisk => ({
-      id: `guard:port/${name}:${service}`,
-      text: `${service} has only internal networks, so Compose would keep its port ${name} closed, but meshd opens it`,
-      remedy: 'remove the port, or publish it on 127.0.0.1',
-    }),
-  )
+  const { isSwarmCompatible } = stack
+  const ofNetworks = isSwarmCompatible
+    ? []
+    : [...internalPortsOf(plan, state).map(internalRisk), ...disguisingPortsOf(stack).map(ipv6Risk)]
 
   // A port in host mode is Docker's, and still passes the chain.
   const ports = openedPortsOf(plan, state)

@@ -166,6 +166,32 @@ test('with enable_ipv6, a port in host mode must not take IPv6 clients', async (
   assert.equal((await deployPort({ ...hostPort, host_ip: '0.0.0.0' })).code, 0)
 })
 
+test('with enable_ipv6, a port that would disguise IPv6 clients is a risk in every deploy', async () => {
+  await using server = await startApi()
+  const deployPort = (port: string, labels = {}, ...flags: string[]) => {
+    const services = { db: { image: 'i', ports: [port], deploy: { labels } } }
+    const networks = { default: { enable_ipv6: true } }
+    return deploy(server, JSON.stringify({ services, networks }), ...flags)
+  }
+
+  const { code, err } = await deployPort('8080:80')
+  assert.equal(code, 4)
+  assert.match(err, /take for local ones \(risk guard:ipv6\/8080\/tcp:s_db\)/)
+  assert.deepEqual(server.mesh.view().catalog.list('service'), [])
+  assert.equal((await deployPort('8080:80', {}, '--accept', 'guard:ipv6/8080/tcp:s_db')).code, 0)
+  assert.equal((await deployPort('8080:80')).code, 4)
+  assert.equal((await deployPort('8080:80/udp')).code, 4)
+  assert.equal(
+    (await deployPort('8080:80', { 'mesh.ingress.8080.client-address': 'hide' })).code,
+    4,
+  )
+
+  assert.equal((await deployPort('0.0.0.0:8080:80')).code, 0)
+  assert.equal((await deployPort('8080:80', { 'mesh.ingress.8080.protocol': 'http' })).code, 0)
+  assert.equal((await deployPort('8080:80', { 'mesh.ingress.8080.proxy-protocol': 'v2' })).code, 0)
+  assert.equal((await deployPort('8080:80', {}, '--compat', 'swarm')).code, 0)
+})
+
 test("a failed task's log has its passwords only at a terminal outside CI", async () => {
   await using server = await startApi(
     {
