@@ -42,16 +42,22 @@ export class HostPicker {
     this.#random = random
   }
 
-  /** Starts a new selection on the node `self`. `hasSites`: some endpoints are at another site. */
+  /**
+   * Starts a new selection on the node `self`.
+   *
+   * @param hasSites - Some endpoints are at another site.
+   * @param isLongLived - `least` replaces `p2c`, because one slow answer must not decide for hours.
+   */
   begin(
     self: NodeId,
     { prefer, balance }: Pick<RouteOptions, 'prefer' | 'balance'>,
     hasSites = false,
+    isLongLived = false,
   ): void {
     this.#count = 0
     this.#preferredNode = prefer === 'local' ? self : null
     this.#hasPreference = hasSites || prefer === 'local'
-    this.#balance = balance
+    this.#balance = isLongLived && balance === 'p2c' ? 'least' : balance
   }
 
   offer(endpoint: Endpoint, ejection: HostFailure | null, hasShare = false): void {

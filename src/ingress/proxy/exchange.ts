@@ -359,19 +359,30 @@ export class Exchange
     if (this.#download !== null && stream === null) return this.#drain.release()
     if (!this.#drain.check(host, this.#request.upstream)) return
 
-    // This is no failure of the task or of the client, so it does not go through `abort`.
-    this.#edge?.cancel()
-    stream?.reset()
-    this.#finish()
+    this.#endStream()
     if (this.#drain.kind === 'websocket') this.#downstream.reset()
     else this.#downstream.resetAfterFlush()
   }
 
+  /** Ends an endless response of a draining task. Unlike `abort`, it counts no failure of the task or the client. */
+  #endStream(): void {
+    this.trace?.endByDrain()
+    this.#edge?.cancel()
+    this.#attempt.stream?.reset()
+    this.#finish()
+  }
+
   // Called by the edge filter.
 
-  onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void {
+  onFiltered(
+    request: EdgeRequest,
+    route: Route,
+    stickyTask: string | null,
+    isSticky: boolean,
+  ): void {
     this.#request.setRoute(route)
     this.#request.stickyTask = stickyTask
+    this.#request.isLongLived = isSticky
     this.#record.recordForward(route.upstream.key)
     this.#forward(request, request)
   }
@@ -536,7 +547,7 @@ export class Exchange
     const hasNoResponse = !stream.hasResponseBegun && reason !== 'malformed'
     // A server may close an idle connection at any time, so that does not count against it.
     const wasIdleClose = hasNoResponse && isStale
-    if (!wasIdleClose) this.#recordLoss(host)
+    if (!wasIdleClose && !this.#drain.endsStream(host)) this.#recordLoss(host)
     this.#errors.resetDetail = reason === 'malformed' ? stream.protocolError : resetDetails[reason]
 
     if (hasNoResponse && this.#acquireRetry(reason, wasIdleClose && !stream.isMultiplexed)) {
@@ -548,7 +559,8 @@ export class Exchange
 
     this.#drain.onBroken(host)
     if (this.#hasResponded) {
-      this.abort('broken-answer')
+      if (this.#drain.endsStream(host)) this.#endStream()
+      else this.abort('broken-answer')
       this.#downstream.resetAfterFlush()
     } else {
       const isCut = this.#download?.isHolding === true

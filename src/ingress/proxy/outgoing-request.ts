@@ -15,6 +15,7 @@ import { priorityOf } from './admission.ts'
 import type { HttpDial } from './host-dialer.ts'
 import type { HttpContext } from './http-context.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
+import { asksForEventStream } from './response-drain.ts'
 import { RetryBuffer } from './retry-buffer.ts'
 
 /** How often a request may be sent, including the first time. */
@@ -29,6 +30,7 @@ export class OutgoingRequest implements ConnectOptions {
   route: Route
   upstream: HttpUpstream
   stickyTask: string | null = null
+  isLongLived = false
   bucket: number | null = null
   isTraffic = true
   priority: RequestPriority | null = null
@@ -104,6 +106,7 @@ export class OutgoingRequest implements ConnectOptions {
     this.setRoute(listener.route)
     this.forwarding.requestNumber = this.#context.nextRequestNumber()
     this.stickyTask = null
+    this.isLongLived = false
     this.retryMs = 0
     this.attempts = 0
   }
@@ -152,6 +155,8 @@ export class OutgoingRequest implements ConnectOptions {
     this.isIdempotent = head.isIdempotent
     this.mayBeCall = head.acceptsTrailers && head.framing === 'chunked'
     this.attempts = 1
+    const hasChoice = this.route.upstream.endpoints.length > 1
+    this.isLongLived ||= head.upgrade !== '' || (hasChoice && asksForEventStream(head))
 
     const boundTask = this.affinity.taskOf(this.upstream.key)
     if (boundTask !== null) this.stickyTask = boundTask

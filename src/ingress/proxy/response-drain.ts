@@ -3,10 +3,16 @@
 import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import type { DisruptionTable } from '#model/traffic/disruption.ts'
 import { ascii } from '../http/message/char-classes.ts'
-import { indexOfField, type RequestHead, type ResponseHead } from '../http/message/message.ts'
+import {
+  indexOfField,
+  type HeaderFields,
+  type RequestHead,
+  type ResponseHead,
+} from '../http/message/message.ts'
 import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 
 const contentTypeName = ascii('content-type')
+const acceptName = ascii('accept')
 const eventStreamType = ascii('text/event-stream')
 const getMethod = ascii('get')
 /** The ingress may learn of a drain this much later than the drain has begun on the task's node. */
@@ -43,8 +49,9 @@ export class ResponseDrain {
     if (status === 101) this.kind = /^websocket(?:\/|$)/i.test(upgrade) ? 'websocket' : 'tunnel'
     else if (framing !== 'chunked' && framing !== 'until-close') this.kind = 'ordinary'
     // An event stream that answers a POST is the result of that request, and no client repeats it.
-    else if (this.#isGet && isEventStream(head)) this.kind = 'event-stream'
-    else this.kind = framing === 'until-close' ? framing : 'ordinary'
+    else if (this.#isGet && namesEventStream(head.fields, contentTypeName)) {
+      this.kind = 'event-stream'
+    } else this.kind = framing === 'until-close' ? framing : 'ordinary'
   }
 
   /**
@@ -76,6 +83,11 @@ export class ResponseDrain {
     this.#table.add({ ServiceID: this.#serviceId, CutResponses: 1 })
   }
 
+  /** Whether the response is an event stream whose task is being stopped, so that its end is no failure. */
+  endsStream(host: UpstreamHost): boolean {
+    return host.drainStartedAtMs !== null && this.kind === 'event-stream'
+  }
+
   /** Call this when the request leaves its task, for whatever reason. */
   release(): void {
     if (this.#isCounted) this.#setCounted(false)
@@ -92,8 +104,12 @@ export class ResponseDrain {
   }
 }
 
-function isEventStream({ fields }: ResponseHead): boolean {
-  const index = indexOfField(fields, contentTypeName)
+/** Whether a request asks for server-sent events, as a browser's `EventSource` does. */
+export const asksForEventStream = ({ fields }: RequestHead): boolean =>
+  namesEventStream(fields, acceptName)
+
+function namesEventStream(fields: HeaderFields, name: Uint8Array): boolean {
+  const index = indexOfField(fields, name)
   if (index < 0) return false
   // Parameters, such as the character set, may follow the type.
   const from = fields.valueFrom(index)

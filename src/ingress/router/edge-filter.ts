@@ -27,7 +27,7 @@ export interface EdgeFilterHandler extends BodyCollector {
   readonly permit: Permit
   readonly trace: RequestTrace | null
   /** The request has passed all middlewares. */
-  onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null): void
+  onFiltered(request: EdgeRequest, route: Route, stickyTask: string | null, isSticky: boolean): void
   /** The entry point or a middleware answers the request. */
   onDirectResponse(response: DirectResponse): void
   /** Called when `sendData` accepts more of the response again. */
@@ -323,7 +323,7 @@ export class EdgeFilter {
     if (action.omitsPeer !== true) request.addPeer(this.#downstream.peer)
     // Only the task's own node knows its address, and a retry sends the same head to another task.
     if (!action.passesHostHeader) request.hideHost(ascii(`127.0.0.1:${port}`))
-    handler.onFiltered(request, route, this.#stickyTask)
+    handler.onFiltered(request, route, this.#stickyTask, stickyCookie !== undefined)
   }
 
   get #hasResponseSteps(): boolean {

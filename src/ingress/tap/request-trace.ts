@@ -45,6 +45,8 @@ export class RequestTrace {
   status = 0
   retries = 0
   isComplete = false
+  /** The response had no end of its own, and was closed because its task stops. */
+  isDrained = false
   /** The reason of the ingress's own response, and more about its cause. */
   reason = ''
   detail = ''
@@ -68,7 +70,7 @@ export class RequestTrace {
     this.client = client
     this.caller = caller
     this.methodTo = this.hostTo = this.targetTo = this.userAgentTo = 0
-    this.isTargetCut = false
+    this.isTargetCut = this.isDrained = false
     this.route = this.endpoint = this.failure = null
     this.status = clientClosedRequest
     this.retries = 0
@@ -147,6 +149,10 @@ export class RequestTrace {
   explain(reason: string, detail: string): void {
     this.reason ||= reason
     this.detail ||= detail
+  }
+
+  endByDrain(): void {
+    this.isDrained = true
   }
 
   fail(kind: FailureKind): void {

@@ -65,7 +65,15 @@ function stepOf({ route }: RequestTrace, index: number): TapLine['stoppedAt'] {
   return kind === undefined ? null : { kind, fromEnd: middlewares.length - index }
 }
 
-function reasonOf({ isComplete, failure, reason, detail, status }: RequestTrace): string {
+function reasonOf({
+  isComplete,
+  isDrained,
+  failure,
+  reason,
+  detail,
+  status,
+}: RequestTrace): string {
+  if (isDrained) return 'the stream was closed because its task stops'
   if (!isComplete) return interruptions[failure ?? 'client-gone'] ?? 'the client left'
   if (status < 400) return ''
   return detail === '' ? reason : `${reason} (${detail})`

@@ -71,6 +71,8 @@ export interface ConnectorHandler<Stream> extends AttemptOwner {
 export interface ConnectOptions {
   /** The task that a client's cookie names. It is picked while it is eligible. */
   readonly stickyTask: string | null
+  /** The client stays on its task for long, as a WebSocket does, so no task's latency decides. */
+  readonly isLongLived: boolean
   /** Selects the version during a canary. If it is null, the connector picks one. */
   readonly bucket: number | null
   /** False for a request of `mesh.sleep.ignore`, which neither counts as load nor wakes the service. */
@@ -85,6 +87,7 @@ export interface ConnectOptions {
 
 export const defaultConnectOptions: ConnectOptions = {
   stickyTask: null,
+  isLongLived: false,
   bucket: null,
   isTraffic: true,
   priority: null,
@@ -380,6 +383,7 @@ export class Connector<Stream> implements DialHandler<Stream>, PendingRequest, L
       this.#options.stickyTask,
       this.bucket,
       this.limitPermit,
+      this.#options.isLongLived,
     )
     if (endpoint === null) return this.#waitForHost()
     this.limitPermit?.assign(endpoint.task)

@@ -45,6 +45,7 @@ export class LoadBalancer {
    * @param stickyTask - It is picked if it is eligible. Only the client's own dial shows that it has failed.
    * @param bucket - Only for an upstream with a split; see `previewBucket`.
    * @param permit - Only for a request that counts against `mesh.max-requests`.
+   * @param isLongLived - The default algorithm then compares only the numbers of open requests.
    * @returns Null if no host is eligible.
    */
   pick(
@@ -54,14 +55,15 @@ export class LoadBalancer {
     stickyTask: string | null = null,
     bucket: number | null = null,
     permit: LimitPermit | null = null,
+    isLongLived = false,
   ): Endpoint | null {
     const { control, endpoints } = route.upstream
     if (control?.split === undefined) {
-      return this.#pickHost(route, excluded, source, stickyTask, null, permit)
+      return this.#pickHost(route, excluded, source, stickyTask, null, permit, isLongLived)
     }
     // The version comes first. In one pool, the balancer would avoid a bad canary, and so hide it.
     const pickOf = (isCanary: boolean): Endpoint | null =>
-      this.#pickHost(route, excluded, source, stickyTask, isCanary, permit)
+      this.#pickHost(route, excluded, source, stickyTask, isCanary, permit, isLongLived)
     const { percent } = control.split
     if (bucket === previewBucket) return pickOf(true)
     if (percent === 0) return pickOf(false)
@@ -114,11 +116,12 @@ export class LoadBalancer {
     stickyTask: string | null,
     isCanary: boolean | null,
     permit: LimitPermit | null,
+    isLongLived: boolean,
   ): Endpoint | null {
     const { routes, dialer } = this.#deps
     const self = routes.table?.self
     if (self === undefined) return null
-    this.#picker.begin(self, options, upstream.hasSites)
+    this.#picker.begin(self, options, upstream.hasSites, isLongLived)
     for (const endpoint of upstream.endpoints) {
       const { task } = endpoint
       if (isCanary !== null && (endpoint.isCanary === true) !== isCanary) continue

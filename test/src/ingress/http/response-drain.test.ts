@@ -198,3 +198,28 @@ for (const scheme of ['http', 'h2c'] as const) {
     assert.equal(String((await page).body), 'page')
   })
 }
+
+test("an event stream that ends with its task's drain is no error, and a tap says why it has ended", async () => {
+  await route(task({ drainMs: 60_000 }))
+  const poll = (): void =>
+    first.worker.receive({ kind: 'tap-poll', id: 1, poll: { tap: 't', filter: {}, maxLines: 5 } })
+  poll()
+  const client = await open('/events')
+  drain()
+  await waitForFigures(0, 0, 1)
+  killTask()
+  await eventually(() => assert.ok(client.destroyed))
+
+  await eventually(() => {
+    poll()
+    const lines = first.messages.flatMap((it) => (it.kind === 'tap-report' ? it.report.lines : []))
+    const reason = 'the stream was closed because its task stops'
+    assert.deepEqual(
+      lines.map((it) => [it.notable, it.reason]),
+      [[null, reason]],
+    )
+  })
+  first.worker.reportCounters()
+  const report = first.messages.findLast((message) => message.kind === 'counters')
+  assert.equal(report?.counts.httpPorts?.[0]?.errors, 0)
+})

@@ -328,3 +328,32 @@ test('answers 508 if a server outside the cluster leads back to the edge', async
   edge.route({ http: [httpRoute('a.test', 'self')], upstreams: { self: { tasks: {}, endpoints } } })
   assert.equal(await edge.statusOf('/'), 508)
 })
+
+const longLivedRequests = {
+  WebSockets: { headers: { connection: 'Upgrade', upgrade: 'websocket' } },
+  'event streams': { headers: { accept: 'text/event-stream' } },
+  'new sticky cookies': { headers: {}, stickyCookie: { name: 's', attributes: '' } },
+}
+for (const [kind, { headers, ...sticky }] of Object.entries(longLivedRequests)) {
+  test(`${kind} are spread by their number, also after one slow answer`, async () => {
+    const counts = { a: 0, b: 0 }
+    const serve = (name: keyof typeof counts) =>
+      edge.serve(({ url }, response) => {
+        if (url === '/slow') setTimeout(() => response.end(), 200)
+        else {
+          counts[name] += 1
+          response.flushHeaders()
+        }
+      })
+    const tasks = { [`a ${kind}`]: await serve('a'), [`b ${kind}`]: await serve('b') }
+    const action = { kind: 'forward', upstream: kind, passesHostHeader: true, ...sticky } as const
+    edge.route({ http: [httpRoute('a.test', '', { action })], upstreams: { [kind]: { tasks } } })
+
+    await edge.send('/slow')
+    for (let count = 0; count < 12; count++) {
+      const response = await edge.begin('/stay', { headers })
+      response.on('error', () => {})
+    }
+    assert.deepEqual(counts, { a: 6, b: 6 })
+  })
+}
