@@ -33,6 +33,9 @@ export function sumBouncers(counts: readonly BouncerCount[]): BouncerCount[] {
       ...left,
       ...right,
       ...(left.askedAtMs > right.askedAtMs && { askedAtMs: left.askedAtMs, failure: left.failure }),
+      ...((left.challengedAtMs ?? 0) > (right.challengedAtMs ?? 0) && {
+        challengedAtMs: left.challengedAtMs ?? 0,
+      }),
       banned: left.banned + right.banned,
       blocked: left.blocked + right.blocked,
       unchecked: left.unchecked + right.unchecked,

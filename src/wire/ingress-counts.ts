@@ -259,6 +259,7 @@ export const bouncerCountsSchema: z.ZodType<readonly BouncerCount[]> = z
       banned: count,
       blocked: count,
       unchecked: count,
+      challengedAtMs: count.exactOptional(),
       askedAtMs: count,
       failure: id.nullable(),
       list: z

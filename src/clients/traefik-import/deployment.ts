@@ -40,7 +40,7 @@ export interface ImportRemarks {
    * are not renewed.
    */
   readonly failures: { readonly option: string; readonly text: string }[]
-  /** Options whose translation may lift a guard. They stop the import before any change. */
+  /** Options whose translation may lift a guard or break a site. They stop the import before any change. */
   readonly risks: { readonly option: string; readonly text: string }[]
   /** The options that this version does not know. Traefik adds options often, and any may be a guard. */
   readonly unknownOptions: string[]

@@ -84,10 +84,15 @@ const ignoredOptions = [
   'providers.precedence',
   'serverstransport.forwardingtimeouts.idleconntimeout',
   'serverstransport.maxidleconnsperhost',
-  'serverstransport.rootcas',
-  'serverstransport.spiffe',
   'spiffe',
   'tcpserverstransport',
+]
+
+/** The options with which Traefik reaches servers that the edge would fail to reach. */
+const neededOptions = [
+  'serversTransport.rootCAs',
+  'serversTransport.spiffe',
+  'tcpServersTransport.tls',
 ]
 
 /** Top-level options of Traefik 1. Many static files still have some, because later versions ignore them. */
@@ -289,6 +294,11 @@ function reportRest(options: OptionReader, remarks: ImportRemarks): void {
     const note = `${path}: plugins are not supported, so every route with such a middleware is closed`
     if (!isBuiltIn) notes.push(note)
     options.skip(path.toLowerCase())
+  }
+
+  for (const option of neededOptions) {
+    const text = `${option} is not supported, so the servers that need it would fail; give their services a serversTransport of the dynamic file, with rootCAs`
+    if (options.skip(option.toLowerCase())) remarks.risks.push({ option, text })
   }
 
   const logOptions = unreadLike(/^accesslog\./i, 3).map((path) => path.toLowerCase())

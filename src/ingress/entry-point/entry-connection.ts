@@ -13,6 +13,7 @@ import type { TlsAcceptors } from '../tls/tls-acceptors.ts'
 import { subjectOf, type TlsAcceptor } from '../tls/tls-codec.ts'
 import { DownstreamTlsStream } from '../tls/tls-stream.ts'
 import type { UpstreamHandshake } from '../upstream/handshake-dial.ts'
+import { acmeProtocol, selectProtocol } from './alpn.ts'
 import { handshakeRecordType, parseClientHello, type ClientHello } from './client-hello.ts'
 import { cleartextHttp, type CompiledTcpRoute, type ConnectionRoutes } from './connection-routes.ts'
 import { requestPostgresTls, sslAccepted, sslRequest } from './postgres.ts'
@@ -61,8 +62,6 @@ export const edgeHandshakeLimits = { total: 4096, perAddress: 2048 }
  */
 export const serverFirstDelayMs = 1000
 
-const acmeProtocol = 'acme-tls/1'
-const httpProtocols = ['h2', 'http/1.1']
 /** The first bytes of the HTTP/2 preface (RFC 9113 §3.4). No HTTP/1.1 request starts with them. */
 const prefaceStart = Buffer.from('PRI ')
 /** Encodes the record of a fatal TLS alert (RFC 8446 §6), which needs no session. */
@@ -267,11 +266,17 @@ export class EntryConnection implements StreamHandler {
       )
     }
 
+    const protocol = selectProtocol(tcp ? 'tcp' : 'https', protocols, requirement.alpnProtocols)
+    if (protocol === undefined) {
+      const missing = requirement.alpnProtocols ? 'protocol of alpnProtocols' : 'HTTP protocol'
+      return this.#refuse(alerts.noProtocol, `the client offers no ${missing}`)
+    }
+
     const acceptor = this.#deps.acceptors.forName(serverName, requirement)
     if (acceptor === null) {
       this.#refuse(alerts.internalError, 'no usable certificate or TLS options')
-    } else if (tcp === undefined) this.#terminateHttps(acceptor, hello, requirement.id)
-    else this.#terminateTcp(acceptor, protocols, tcp)
+    } else if (tcp === undefined) this.#terminateHttps(acceptor, hello, protocol, requirement.id)
+    else this.#terminate(acceptor, protocol, (stream) => this.#handler.onTcp(stream, tcp.route))
   }
 
   /**
@@ -291,27 +296,18 @@ export class EntryConnection implements StreamHandler {
     })
   }
 
-  #terminateHttps(acceptor: TlsAcceptor, hello: ClientHello, optionsId: string): void {
+  #terminateHttps(
+    acceptor: TlsAcceptor,
+    hello: ClientHello,
+    protocol: string | null,
+    optionsId: string,
+  ): void {
     const { serverName, protocols: offered } = hello
-    const protocol = [...httpProtocols, 'http/1.0'].find((each) => offered.includes(each)) ?? null
-    // RFC 7301 §3.2. It keeps a client of another protocol from being redirected to HTTP.
-    if (protocol === null && offered.length > 0) {
-      return this.#refuse(alerts.noProtocol, 'the client offers no HTTP protocol')
-    }
     this.#terminate(acceptor, protocol, (stream) => {
       const { version, cipher, certificates } = stream.describe()
       stream.tls = { version, cipher, certificates, serverName, protocols: offered, optionsId }
       this.#handler.onHttp(stream, protocol === 'h2')
     })
-  }
-
-  /**
-   * Terminates TLS for a TCP route. As in Traefik, ALPN selects an HTTP protocol if the client
-   * offers one. Any other protocol is accepted too, as the task's protocol is unknown.
-   */
-  #terminateTcp(acceptor: TlsAcceptor, offered: readonly string[], tcp: CompiledTcpRoute): void {
-    const protocol = httpProtocols.find((each) => offered.includes(each)) ?? offered[0] ?? null
-    this.#terminate(acceptor, protocol, (stream) => this.#handler.onTcp(stream, tcp.route))
   }
 
   #terminate(

@@ -12,7 +12,7 @@ import type { EdgeRequest } from '../http/message/edge-request.ts'
 import type { DirectResponse } from '../http/message/local-reply.ts'
 import { readCredentials } from '../middleware/basic-auth.ts'
 import { listKeyOf } from '../middleware/crowdsec/ban-list.ts'
-import { compileClient, refusalOf } from '../middleware/crowdsec/bouncer-client.ts'
+import { compileClients, refusalOf } from '../middleware/crowdsec/bouncer-client.ts'
 import { statusOfPage } from '../middleware/error-page.ts'
 import { edgeReplies, type CompiledRoute } from '../router/edge-router.ts'
 
@@ -70,10 +70,12 @@ function judgeClient(
   request: EdgeRequest,
   lookUpBan: BanLookup,
 ): BanVerdict | null {
-  const address = compileClient(config)(request)
-  if (address === null) return 'allowed'
   const hasList = config.kind === 'crowdsec' && config.mode === 'stream'
-  return hasList ? lookUpBan({ list: listKeyOf(config), address }) : null
+  for (const address of compileClients(config)(request)) {
+    const verdict = hasList ? lookUpBan({ list: listKeyOf(config), address }) : null
+    if (verdict !== 'allowed') return verdict
+  }
+  return 'allowed'
 }
 
 /** Passes the edge's own answer back through the `errors` middlewares that the request has passed. */

@@ -13,14 +13,22 @@ export interface TlsRequirement extends HandshakeOptions {
 /** What applies without any TLS options. */
 export const noRequirement: TlsRequirement = { id: '', isTls13Only: false }
 
-function requirementOf({ isTls13Only, isSniStrict, clientAuth }: HandshakeOptions): TlsRequirement {
-  if (isSniStrict) {
-    return { ...requirementOf({ isTls13Only, ...(clientAuth && { clientAuth }) }), isSniStrict }
-  }
-  if (!isTls13Only && clientAuth === undefined) return noRequirement
+function requirementOf({ isSniStrict, ...options }: HandshakeOptions): TlsRequirement {
+  if (isSniStrict) return { ...requirementOf(options), isSniStrict }
+  const { isTls13Only, clientAuth, alpnProtocols } = options
+  if (!isTls13Only && clientAuth === undefined && alpnProtocols === undefined) return noRequirement
+
   const { isRequired, isVerified, caPem } = clientAuth ?? {}
-  const id = hash('sha256', JSON.stringify([isTls13Only, isRequired, isVerified, caPem]))
-  return { id, isTls13Only, ...(clientAuth && { clientAuth }) }
+  const id = hash(
+    'sha256',
+    JSON.stringify([isTls13Only, isRequired, isVerified, caPem, ...(alpnProtocols ?? [])]),
+  )
+  return {
+    id,
+    isTls13Only,
+    ...(clientAuth && { clientAuth }),
+    ...(alpnProtocols && { alpnProtocols }),
+  }
 }
 
 /** Whether every handshake that meets `given` also meets `needed`. */
@@ -30,18 +38,23 @@ export function covers(given: HandshakeOptions, needed: HandshakeOptions): boole
 }
 
 /**
- * Merges two requirements, taking the stricter value of each option. If both verify, the CAs are
- * those of `first`.
+ * Merges two requirements, taking the stricter value of each option. If both verify or both
+ * list protocols, the CAs or the protocols are those of `first`.
  */
 function combine(first: TlsRequirement | undefined, second: TlsRequirement): TlsRequirement {
   if (first === undefined) return second
-  if (covers(first, second) && (first.isSniStrict || !second.isSniStrict)) return first
+  const alpnProtocols = first.alpnProtocols ?? second.alpnProtocols
+  const addsOption =
+    (second.isSniStrict && !first.isSniStrict) || alpnProtocols !== first.alpnProtocols
+  if (covers(first, second) && !addsOption) return first
+
   const all = [first, second].flatMap(({ clientAuth }) => clientAuth ?? [])
   const chosen = all.find(({ isVerified }) => isVerified) ?? all[0]
   const isRequired = all.some((one) => one.isRequired)
   return requirementOf({
     isTls13Only: first.isTls13Only || second.isTls13Only,
     ...((first.isSniStrict || second.isSniStrict) && { isSniStrict: true }),
+    ...(alpnProtocols && { alpnProtocols }),
     ...(chosen && { clientAuth: { ...chosen, isRequired } }),
   })
 }

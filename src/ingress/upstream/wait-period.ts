@@ -1,7 +1,7 @@
 import type { UpstreamReadiness } from '#wire/tables/route-table.ts'
 
 /** How long after the start of an outage, or of a new task, clients wait for a task. */
-const periodMs = 30_000
+export const waitPeriodMs = 30_000
 /** Longest wait of one client, however many new tasks begin a new period. */
 export const maxWaitMs = 60_000
 /** The wait of a client for which no period applies. It covers the delay of a route table. */
@@ -43,7 +43,7 @@ export class WaitPeriod {
       before?.state === 'starting'
         ? readiness.generation > before.generation
         : before?.state !== 'ready' || !isInPeriod
-    if (beginsPeriod) this.#endsAtMs = nowMs + periodMs
+    if (beginsPeriod) this.#endsAtMs = nowMs + waitPeriodMs
   }
 
   /** Whether the port has accepted before, and the table now has no task that does. */
@@ -62,7 +62,7 @@ export class WaitPeriod {
     const endsAtMs = this.#endsAtMs ?? -Infinity
     const hasRunOut = this.#noHostAtMs >= endsAtMs - shortWaitMs
     if (this.#endsAtMs === null || (sinceMs > endsAtMs && !hasRunOut)) {
-      this.#endsAtMs = sinceMs + periodMs
+      this.#endsAtMs = sinceMs + waitPeriodMs
     }
   }
 

@@ -235,13 +235,24 @@ function checkAccessLogs(examination: Examination): Finding[] {
   })
 }
 
-/** Reports a ban list that is stale, and a server of CrowdSec that has not answered its last question. */
+/** A challenge is reported until AppSec has answered without one for this long. */
+const challengeMemoryMs = 3_600_000
+
+/** Reports a ban list that is stale, a challenge, and a server of CrowdSec that has not answered its last question. */
 function checkBouncers(examination: Examination): Finding[] {
   const hint =
     "check that CrowdSec runs at the middleware's address, and that `cscli bouncers list` has its key"
   return checkEachNode(examination, function* ({ observation }): Generator<Finding> {
-    for (const { server, failure, list } of observation.bouncers ?? []) {
+    for (const { server, failure, list, challengedAtMs, askedAtMs } of observation.bouncers ?? []) {
       const name = `CrowdSec at ${quote(server)}`
+      if (challengedAtMs !== undefined && askedAtMs - challengedAtMs < challengeMemoryMs) {
+        yield {
+          severity: 'warning',
+          what: `${name} wants to challenge visitors, who get 403 instead`,
+          hint: "the edge shows no challenge, so remove the challenge from AppSec's configuration",
+        }
+      }
+
       if (list?.failure) {
         const what = `the ban list of ${name} is stale, so ${list.isClosed ? 'its routes refuse all clients' : 'new bans are missing'}`
         const severity = list.isClosed ? 'error' : 'warning'

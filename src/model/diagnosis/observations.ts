@@ -341,6 +341,8 @@ export interface BouncerCount {
   readonly banned: number
   readonly blocked: number
   readonly unchecked: number
+  /** When AppSec last asked for a challenge, which the edge cannot show. Absent if it never has. */
+  readonly challengedAtMs?: number
   /** When the server was last asked about a request, and why it has not answered. */
   readonly askedAtMs: number
   readonly failure: string | null

@@ -34,6 +34,8 @@ export interface HandshakeOptions {
   readonly isTls13Only: boolean
   /** The handshake fails unless a certificate has its server name. The default certificate does not count. */
   readonly isSniStrict?: true
+  /** The protocols that ALPN may select, the preferred one first. Absent: HTTP/2 comes first. */
+  readonly alpnProtocols?: readonly string[]
   /**
    * What the handshake asks of the client's certificate. Absent: the client is not asked for a
    * certificate.

@@ -1,4 +1,5 @@
 // The step that shows each request to AppSec, in the protocol that CrowdSec documents for bouncers.
+import { isPublicIp } from '#mesh/base/ip-address.ts'
 import { parseJsonObject } from '#mesh/base/json.ts'
 import type { AppSecMiddleware } from '#model/edge/middleware.ts'
 import { ascii } from '../../http/message/char-classes.ts'
@@ -12,7 +13,7 @@ import type {
   Subrequest,
   SubrequestResponse,
 } from '../middleware-step.ts'
-import { compileClient, refusalOf, type BouncerRefusal } from './bouncer-client.ts'
+import { compileClients, refusalOf, type BouncerRefusal } from './bouncer-client.ts'
 import type { BouncerState, ServerCounters } from './bouncer-state.ts'
 import { describeStatus, isEnforced, userAgent } from './local-api.ts'
 
@@ -45,7 +46,7 @@ export class AppSec implements MiddlewareStep, Subrequest {
   readonly #state: BouncerState
   readonly #url: URL
   readonly #apiKey: Uint8Array
-  readonly #clientOf: (request: EdgeRequest) => string | null
+  readonly #clientsOf: (request: EdgeRequest) => readonly string[]
   readonly #counters: ServerCounters
 
   constructor(config: AppSecMiddleware, state: BouncerState) {
@@ -56,12 +57,12 @@ export class AppSec implements MiddlewareStep, Subrequest {
     this.#state = state
     this.#url = new URL(config.url)
     this.#apiKey = ascii(config.apiKey)
-    this.#clientOf = compileClient(config)
+    this.#clientsOf = compileClients(config)
     this.#counters = state.countersOf(config)
   }
 
   onRequest(request: EdgeRequest): DirectResponse | PendingStep | null {
-    if (this.#clientOf(request) === null || this.#isExcluded(request)) return null
+    if (this.#clientsOf(request).length === 0 || this.#isExcluded(request)) return null
     const { framing, isHttp2, fields } = request
     const { maxBodyBytes, refusesStreams } = this.#config
 
@@ -89,6 +90,7 @@ export class AppSec implements MiddlewareStep, Subrequest {
 
     // A challenge cannot be shown, and must not be passed over.
     const { action, http_status: wanted } = parseJsonObject(body) ?? {}
+    if (action === 'challenge') this.#counters.challengedAtMs = this.#counters.askedAtMs
     const isKnown = typeof action === 'string' && action !== 'challenge'
     if (isKnown && !isEnforced(action, this.#config)) return null
     const refusal = this.#refuse('blocked')
@@ -107,6 +109,12 @@ export class AppSec implements MiddlewareStep, Subrequest {
   #refuse(refusal: BouncerRefusal): DirectResponse {
     this.#counters[refusal] += 1
     return refusalOf(this.#config, refusal)
+  }
+
+  /** Returns the address that AppSec blames. A peer on the internet cannot have another address banned. */
+  #reportedClientOf(request: EdgeRequest): string {
+    const [client = '', named = client] = this.#clientsOf(request)
+    return named === client || isPublicIp(client) ? client : named
   }
 
   #isExcluded(request: EdgeRequest): boolean {
@@ -161,7 +169,7 @@ export class AppSec implements MiddlewareStep, Subrequest {
 
     const http1 = request.minorVersion === 0 ? versions.http10 : versions.http11
     fields.add(names.httpVersion, request.isHttp2 ? versions.http2 : http1)
-    fields.add(names.ip, ascii(this.#clientOf(request) ?? ''))
+    fields.add(names.ip, ascii(this.#reportedClientOf(request)))
     fields.add(names.apiKey, this.#apiKey)
     fields.set(userAgent.name, userAgent.value)
   }

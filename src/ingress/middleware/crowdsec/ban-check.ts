@@ -8,7 +8,7 @@ import { loginUpstreamKey } from '../../upstream/login-servers.ts'
 import type { MiddlewareStep, PendingStep, SubrequestResponse } from '../middleware-step.ts'
 import { wordsOf } from './address-table.ts'
 import { listKeyOf, verdictOf } from './ban-list.ts'
-import { compileClient, refusalOf } from './bouncer-client.ts'
+import { compileClients, refusalOf } from './bouncer-client.ts'
 import type { BouncerState, ServerCounters } from './bouncer-state.ts'
 import { DecisionReader, describeStatus, writeDecisionsRequest } from './local-api.ts'
 
@@ -17,20 +17,26 @@ export class BanCheck implements MiddlewareStep {
   readonly #config: CrowdSecMiddleware
   readonly #state: BouncerState
   readonly #key: BanListKey
-  readonly #clientOf: (request: EdgeRequest) => string | null
+  readonly #clientsOf: (request: EdgeRequest) => readonly string[]
   readonly #counters: ServerCounters
 
   constructor(config: CrowdSecMiddleware, state: BouncerState) {
     this.#config = config
     this.#state = state
     this.#key = listKeyOf(config)
-    this.#clientOf = compileClient(config)
+    this.#clientsOf = compileClients(config)
     this.#counters = state.countersOf(config)
   }
 
   onRequest(request: EdgeRequest): DirectResponse | PendingStep | null {
-    const client = this.#clientOf(request)
-    if (client === null) return null
+    const [client, named] = this.#clientsOf(request)
+    const result = client === undefined ? null : this.#judge(client, request)
+    if (named === undefined) return result
+    if (result === null) return this.#judge(named, request)
+    return 'status' in result ? result : followedBy(result, () => this.#judge(named, request))
+  }
+
+  #judge(client: string, request: EdgeRequest): DirectResponse | PendingStep | null {
     if (this.#config.mode === 'live') return this.#ask(client, request)
 
     const verdict = this.#lookUp(client)
@@ -103,6 +109,24 @@ export class BanCheck implements MiddlewareStep {
       },
       request,
     )
+  }
+}
+
+/** Returns a step that goes on with `next` if the request passes `first`. */
+function followedBy(
+  first: PendingStep,
+  next: () => DirectResponse | PendingStep | null,
+): PendingStep {
+  let current = first
+  return {
+    wait: (onResult, onFailed) =>
+      first.wait((refusal) => {
+        const result = refusal ?? next()
+        if (result === null || 'status' in result) return onResult(result)
+        current = result
+        result.wait(onResult, onFailed)
+      }, onFailed),
+    cancel: () => current.cancel(),
   }
 }
 

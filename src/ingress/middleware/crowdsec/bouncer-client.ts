@@ -33,22 +33,33 @@ function isIn(table: AddressTable, address: string): boolean {
 }
 
 /**
- * Returns the function that finds the address to judge, or null for a client that always passes. It is the
- * client as the edge knows it, unless the peer is one of the bouncer's own trusted proxies and names another.
+ * Returns the function that lists the addresses to judge, which are none for a client that always passes.
+ *
+ * A proxy of the bouncer's own list names the client. Any other peer is judged as the edge knows it. If the
+ * options name a header, its address is judged too and comes last, so a forged header gains nothing.
  */
-export function compileClient(options: BouncerOptions): (request: EdgeRequest) => string | null {
+export function compileClients(
+  options: BouncerOptions,
+): (request: EdgeRequest) => readonly string[] {
   const clients = tableOfRanges(options.trustedClients)
   const proxies = tableOfRanges(options.trustedProxies)
   const header = new FieldName(options.clientHeader)
+  const hasOwnHeader = options.clientHeader.toLowerCase() !== 'x-forwarded-for'
 
   const forwardedClientOf = ({ fields }: EdgeRequest): string | null => {
     const hops = fields.values(header).join().split(',').map(forwardedAddressOf)
     const client = hops.findLast((hop) => !isIn(proxies, hop))
     return client !== undefined && wordsOf(client) !== null ? client : null
   }
+  const isJudged = (address: string): boolean => !isIn(clients, address)
+
   return (request) => {
-    const forwarded = isIn(proxies, request.peerAddress) ? forwardedClientOf(request) : null
-    const client = forwarded ?? request.clientAddress
-    return isIn(clients, client) ? null : client
+    const { peerAddress, clientAddress } = request
+    const isProxy = isIn(proxies, peerAddress)
+    const named = isProxy || hasOwnHeader ? forwardedClientOf(request) : null
+    if (named === null || named === clientAddress) {
+      return isJudged(clientAddress) ? [clientAddress] : []
+    }
+    return (isProxy ? [named] : [clientAddress, named]).filter(isJudged)
   }
 }

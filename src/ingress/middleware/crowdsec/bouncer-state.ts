@@ -4,6 +4,8 @@ import type { CrowdSecMiddleware, MiddlewareServer } from '#model/edge/middlewar
 import type { HttpRoute } from '#model/edge/route-model.ts'
 import type { BouncerCount } from '#model/diagnosis/observations.ts'
 import { maxBouncers, type BanListKey } from '#wire/crowdsec.ts'
+import { loginUpstreamKey } from '../../upstream/login-servers.ts'
+import type { RouteIndex } from '../../upstream/route-index.ts'
 import type { SubrequestSender } from '../middleware-step.ts'
 import { findList, listKeyOf, type BanList } from './ban-list.ts'
 import { ListUpdater } from './list-updater.ts'
@@ -11,6 +13,7 @@ import { ListUpdater } from './list-updater.ts'
 /** What CrowdSec's bouncer needs from its worker. */
 export interface BouncerDeps {
   readonly clock: Clock
+  readonly routes: Pick<RouteIndex, 'routeTo'>
   /** Passes new lists to the other workers. Only the one worker that fetches the lists has it. */
   readonly shareBanLists?: ((lists: readonly BanList[]) => void) | undefined
   /** Called for each request to a server of CrowdSec that fails. */
@@ -146,7 +149,12 @@ export class BouncerState {
         if (failure !== null) this.#deps.onBouncerFailure?.(serverOf(step), failure.reason)
         this.#share([list, ...this.#lists.filter((other) => other.id !== id)])
       }
-      const deps = { clock, send, onUpdate, onParsed }
+      const isExpected = (): boolean => {
+        const state = this.#deps.routes.routeTo(loginUpstreamKey(step) ?? '')?.upstream.readiness
+          ?.state
+        return state === 'ready' || state === 'starting'
+      }
+      const deps = { clock, send, onUpdate, onParsed, isExpected }
       this.#updaters.getOrInsertComputed(
         id,
         () => new ListUpdater(step, this.listOf(listKeyOf(step)), deps),

@@ -9,6 +9,7 @@ import type { CrowdSecMiddleware } from '#model/edge/middleware.ts'
 import { releaseMemorySoon, threadCpuMs } from '#platform/runtime/idle-memory.ts'
 import { EdgeRequest } from '../../http/message/edge-request.ts'
 import { loginUpstreamKey } from '../../upstream/login-servers.ts'
+import { waitPeriodMs } from '../../upstream/wait-period.ts'
 import type { Subrequest, SubrequestSender } from '../middleware-step.ts'
 import { AddressTableBuilder, emptyTable, type AddressTable } from './address-table.ts'
 import { listKeyOf, type BanList, type BanListPart } from './ban-list.ts'
@@ -21,6 +22,8 @@ export interface ListUpdaterDeps {
   readonly onUpdate: (list: BanList) => void
   /** Gets the CPU time that a part of an answer has taken. */
   readonly onParsed: (cpuMs: number) => void
+  /** Whether CrowdSec is a service that has, or is about to have, a task. */
+  readonly isExpected: () => boolean
 }
 
 type PartName = 'local' | 'bulk'
@@ -49,6 +52,8 @@ export class ListUpdater {
   readonly #cancels = new Map<PartName | 'start', () => void>()
   /** Whether the first list still waits for its bulk. Without that, it would admit most banned clients. */
   #awaitsBulk = false
+  /** Whether the last update of the local part got no response at all, as in a restart. */
+  #isSilent = false
 
   /** @param inherited - The list from which it continues. */
   constructor(config: CrowdSecMiddleware, inherited: BanList | undefined, deps: ListUpdaterDeps) {
@@ -115,13 +120,15 @@ export class ListUpdater {
         reader.write(text)
         onParsed(threadCpuMs() - beforeMs)
       },
-      decide({ status }) {
+      decide: ({ status }) => {
+        if (isLocal) this.#isSilent = false
         if (status === 200) reader.end()
         else failure = describeStatus(status)
         return null
       },
-      decideFailure(reason) {
+      decideFailure: (reason) => {
         failure = reason
+        this.#isSilent ||= isLocal
         return null
       },
     }
@@ -176,8 +183,13 @@ export class ListUpdater {
 
     const { maxFailures, intervalMs } = this.#config
     const failingMs = local.failure && Math.max(0, this.#deps.clock.nowMs() - local.failure.sinceMs)
-    const isClosed =
-      failingMs !== null && maxFailures !== null && failingMs >= maxFailures * intervalMs
+    // The last list holds through a restart, for as long as visitors would wait for a site's task.
+    const mayBeRestart = this.#isSilent && local.updatedAtMs !== null && this.#deps.isExpected()
+    const toleratedMs = Math.max(
+      (maxFailures ?? Infinity) * intervalMs,
+      mayBeRestart ? waitPeriodMs : 0,
+    )
+    const isClosed = failingMs !== null && failingMs >= toleratedMs
     this.#deps.onUpdate({ ...listKeyOf(this.#config), local, bulk, isClosed })
   }
 }

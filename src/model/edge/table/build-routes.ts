@@ -87,7 +87,8 @@ function buildRouter(linked: LinkedRouter, settings: EdgeSettings): BuiltRouter 
   const http = protocol === 'http' ? httpRoutes(linked, served, settings) : []
   const isUdp = protocol === 'udp' && target.kind === 'forward'
   const isTerminated = router.tls === 'terminate' || http.some(({ isTls }) => isTls)
-  const wantedNames = domains.length > 0 ? domains : hosts
+  const isCovered = (host: string): boolean => domains.includes(host.replace(/^[^.]+/, '*'))
+  const wantedNames = [...domains, ...hosts.filter((host) => !isCovered(host))]
   const built: BuiltRouter = {
     linked,
     settings,

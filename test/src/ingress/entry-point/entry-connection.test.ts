@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { TLSSocket } from 'node:tls'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { serverFirstDelayMs } from '#ingress/entry-point/entry-connection.ts'
+import { readDynamicFile } from '#model/edge/read/traefik/dynamic-file.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { closeReason, readAll, roundTrip, UdpClient } from '../test-tasks.ts'
 import { waitForTunnels } from '../two-nodes.ts'
@@ -205,4 +206,28 @@ test('a proxy that is trusted only for HTTP headers cannot state a client by the
   }
   await assert.rejects(sendWith(['127.0.0.0/8'], []))
   assert.equal(await sendWith([], ['127.0.0.0/8']), 'plain')
+})
+
+test('alpnProtocols decides the protocol of a TCP route and of an HTTPS route', async (t) => {
+  const edge = await EntryFixture.open(t)
+  edge.setCredentials(credentials)
+  const { tlsOptions, warnings } = readDynamicFile({
+    tls: { options: { plain: { alpnProtocols: ['mqtt', 'http/1.1', 'acme-tls/1'] } } },
+  })
+  assert.deepEqual(warnings, [])
+  await edge.route({
+    tlsOptions: [...tlsOptions.values()],
+    http: [{ ...hostRoute('a.test', 'web'), tlsOptions: 'plain' }, hostRoute('b.test', 'web')],
+    tcp: [{ ...tcpRoute('tcp.test', 'terminate', 'web'), tlsOptions: 'plain' }],
+    tasks: { web: await edge.tasks.serve(reflectHead) },
+  })
+  const protocolOf = async (name: string, ...ALPNProtocols: string[]) =>
+    (await edge.tls(name, { ALPNProtocols })).alpnProtocol
+
+  assert.equal(await protocolOf('tcp.test', 'h2', 'http/1.1'), 'http/1.1')
+  assert.equal(await protocolOf('tcp.test', 'http/1.1', 'mqtt'), 'mqtt')
+  assert.equal(await protocolOf('a.test', 'mqtt', 'h2', 'http/1.1'), 'http/1.1')
+  assert.equal(await protocolOf('b.test', 'h2', 'http/1.1'), 'h2')
+  await assert.rejects(protocolOf('tcp.test', 'h2'), /no application protocol/)
+  assert.match(await get(await edge.tls('a.test')), /200 OK/)
 })

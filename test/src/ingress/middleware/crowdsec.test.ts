@@ -83,6 +83,17 @@ test("a header of a peer that is not the bouncer's proxy names no client", async
   assert.equal(await statusOf('192.0.2.3'), 403)
 })
 
+for (const crowdsecMode of ['stream', 'none']) {
+  test(`in the mode ${crowdsecMode}, a ban of the address in the named header counts from any peer`, async (t) => {
+    const { crowdSec, use } = await open(t)
+    crowdSec.decisions = [{ value: '192.0.2.66' }]
+    for (const clientTrustedIPs of [[], ['127.0.0.0/8']]) {
+      use({ crowdsecMode, forwardedHeadersTrustedIPs: [], clientTrustedIPs })
+      assert.deepEqual(await statusesOf('192.0.2.66', '192.0.2.1'), [403, 200])
+    }
+  })
+}
+
 test('a refusal has the configured status and field, and other types may be ignored', async (t) => {
   const { crowdSec, use } = await open(t)
   crowdSec.decisions = [{ value: '192.0.2.1' }, { value: '192.0.2.2', type: 'throttle' }]
@@ -325,4 +336,13 @@ test('AppSec does not get excluded locations, unless the path may mean another',
   for (const [path, status] of Object.entries(expected)) {
     assert.equal(await edge.statusOf(`${path}?forbidden`), status, path)
   }
+})
+
+test('a challenge of AppSec is reported', async (t) => {
+  const { crowdSec, use } = await open(t)
+  use(appSec)
+  assert.deepEqual([await statusOf('192.0.2.9'), countOfBouncer().challengedAtMs], [200, undefined])
+  crowdSec.fault = [403, '{"action":"challenge"}']
+  assert.equal(await statusOf('192.0.2.9'), 403)
+  assert.equal(countOfBouncer().challengedAtMs, countOfBouncer().askedAtMs)
 })

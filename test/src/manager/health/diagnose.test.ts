@@ -121,6 +121,16 @@ const findingsOf = (faults: Faults): string[] =>
     ({ Check, Severity, Problem }) => `${Check} ${Severity}: ${Problem}`,
   )
 
+test("a recent challenge of CrowdSec's AppSec is a warning", () => {
+  const counts = { server: 'crowdsec:7422', banned: 0, blocked: 1, unchecked: 0, failure: null }
+  const after = (askedAtMs: number): string =>
+    findingsOf({
+      observations: { n1: { bouncers: [{ ...counts, challengedAtMs: 1, askedAtMs }] } },
+    }).join()
+  assert.match(after(1000), /warning: .*wants to challenge visitors, who get 403/)
+  assert.equal(after(7_200_000), '')
+})
+
 test('an ingress without Nettle is a note, and no finding', () => {
   const processes = [{ name: 'ingress', replaced: [], lacksNettle: true }] as const
   const { Checks } = reportOf({ observations: { n2: { processes } } })

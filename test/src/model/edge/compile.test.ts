@@ -86,6 +86,12 @@ test('applies the settings of entry points, and their aliases', () => {
   assert.deepEqual(certificateNames, ['a.test', 'b.test'])
 })
 
+test('a host that tls.domains does not cover gets its own certificate', () => {
+  const rule = 'Host(`x.w.test`) || Host(`x.y.w.test`) || Host(`w.test`)'
+  const edge = compileLabels({ c: { 'r.c.rule': rule, 'r.c.tls.domains[0].main': '*.w.test' } })
+  assert.deepEqual(edge.certificateNames, ['*.w.test', 'w.test', 'x.y.w.test'])
+})
+
 test('lists the names of routes that terminate TLS, or their tls.domains', () => {
   const { certificateNames } = compileLabels({
     a: { 'mesh.route': 'site.test/a:80,site.test/b:80,localhost:80,10.0.0.1:80', ...hostA },

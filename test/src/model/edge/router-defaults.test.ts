@@ -77,7 +77,7 @@ test('as in Traefik, a router with any tls of its own inherits nothing, and gets
   })
   const inheriting = compileLabels({ a: site }, settings)
   assert.deepEqual(routesOf(inheriting), ['a websecure modern forward'])
-  assert.deepEqual(inheriting.certificateNames, ['*.b.test'])
+  assert.deepEqual(inheriting.certificateNames, ['*.b.test', 'a.test'])
   const own = compileLabels({ a: { ...site, 'r.a.tls.certresolver': 'le' } }, settings)
   assert.deepEqual(routesOf(own), ['a websecure tls forward'])
   assert.deepEqual(own.certificateNames, ['a.test'])

@@ -151,3 +151,25 @@ test('the default options guard a host without TLS too, but no route that passes
     'site true',
   ])
 })
+
+test('a file is refused for an option without which its servers would fail', () => {
+  const loadBalancer = {
+    servers: [{ address: '192.0.2.1:6379' }],
+    healthCheck: { send: 'ROLE', expect: 'master' },
+  }
+  const { errors, backends } = readDynamicFile({
+    http: {
+      serversTransports: {
+        old: { maxVersion: 'VersionTLS11' },
+        modern: { minVersion: 'VersionTLS13' },
+      },
+    },
+    tcp: { services: { redis: { loadBalancer } } },
+  })
+  assert.deepEqual(
+    errors.map((text) => text.split(' ')[0]?.toLowerCase()),
+    ['http.serverstransports.old.maxversion', 'tcp.services.redis.loadbalancer.healthcheck.expect'],
+  )
+  // The service of a stored file goes on working.
+  assert.equal(backends.length, 1)
+})

@@ -153,6 +153,7 @@ function readRouting(root: string, section: string, name: string, value: Json): 
   const add = section.toLowerCase() === 'routers' ? addRouter : addBackend
   add(root.toLowerCase() as RouteProtocol, `${name}@file`, options, read)
   read.warnings.push(...options.warnings)
+  read.errors.push(...options.objections)
   return read
 }
 
@@ -246,7 +247,13 @@ function readTransport(options: OptionReader): ServersTransport {
   }
 
   options.ignore('forwardingtimeouts.readidletimeout', 'forwardingtimeouts.pingtimeout')
-  options.ignore('ciphersuites', 'minversion', 'maxversion')
+  options.ignore('ciphersuites')
+  for (const path of ['minversion', 'maxversion']) {
+    const version = options.text(path)
+    if (/^VersionTLS1[01]$/.test(version)) {
+      options.reject(path, 'is not supported: a server needs TLS 1.2')
+    } else if (version !== '') options.warn(path, 'is ignored: the edge offers TLS 1.2 and 1.3')
+  }
   options.skip('forwardingtimeouts')
   options.refuse('certificates', 'peercerturi', 'peercertsans', 'spiffe')
 
@@ -275,9 +282,13 @@ function readTlsOptions(options: OptionReader): HandshakeOptions {
     options.warn('minversion', 'is ignored: it must be VersionTLS12 or VersionTLS13')
   }
   options.skip('preferserverciphersuites')
-  options.ignore('maxversion', 'ciphersuites', 'curvepreferences', 'alpnprotocols')
-  options.ignore('disablesessiontickets')
-  const basic = { isTls13Only, ...(options.flag('snistrict') && { isSniStrict: true as const }) }
+  options.ignore('maxversion', 'ciphersuites', 'curvepreferences', 'disablesessiontickets')
+  const alpnProtocols = options.list('alpnprotocols')
+  const basic = {
+    isTls13Only,
+    ...(options.flag('snistrict') && { isSniStrict: true as const }),
+    ...(alpnProtocols.length > 0 && { alpnProtocols }),
+  }
 
   if (!options.section('clientauth')) return basic
   const path = 'clientauth.cafiles'

@@ -93,7 +93,11 @@ export function readHealthCheck(
     ...(port ? { port } : {}),
   }
   if (protocol !== 'http') {
-    options.ignore(`${path}.send`, `${path}.expect`)
+    options.ignore(`${path}.send`)
+    options.objectTo(
+      `${path}.expect`,
+      'is not supported: every server that accepts would get clients, also a standby',
+    )
     return check
   }
 

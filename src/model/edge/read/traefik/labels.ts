@@ -201,7 +201,11 @@ function withHealthCheck(
   const options = new OptionReader(`traefik.${protocol}.services.${name}`, entries)
   const healthCheck = readHealthCheck(protocol, scheme, options)
   const errors = options.finish()
-  out.warnings.push(...options.warnings, ...errors.map((it) => `${it}, so the check is ignored`))
+  out.warnings.push(
+    ...options.warnings,
+    ...options.objections,
+    ...errors.map((it) => `${it}, so the check is ignored`),
+  )
   return healthCheck && errors.length === 0 ? { ...backend, healthCheck } : backend
 }
 

@@ -70,6 +70,8 @@ export function groupEntries(entries: readonly OptionEntry[]): [string, OptionEn
 export class OptionReader {
   /** Options that are accepted but have no effect. */
   readonly warnings: string[] = []
+  /** Problems for which a new dynamic file is refused, while the object of a stored one goes on working. */
+  readonly objections: string[] = []
   readonly #errors: string[] = []
   readonly #prefix: string
   readonly #unread = new Map<string, OptionEntry>()
@@ -139,6 +141,11 @@ export class OptionReader {
   /** Accepts these options with a warning. */
   ignore(...paths: readonly string[]): void {
     for (const path of paths) if (this.skip(path)) this.warn(path, 'is not supported, and ignored')
+  }
+
+  /** Records an objection if the option is set. */
+  objectTo(path: string, reason: string): void {
+    if (this.skip(path)) this.objections.push(`${this.#name(path)} ${reason}`)
   }
 
   /** Rejects these options, because ignoring them would be unsafe. */
