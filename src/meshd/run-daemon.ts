@@ -30,6 +30,8 @@ import { followNameServers } from '#node/containers/name-server-follower.ts'
 import { watchNameServers } from '#platform/runtime/name-servers.ts'
 import { StandaloneContainers } from '#node/containers/standalone/standalone-containers.ts'
 import { startImages } from '#node/images/start-images.ts'
+import { storedEdgeSettings } from '#model/cluster/edge.ts'
+import { taskById } from '#model/task.ts'
 import { nodeHostsOf } from '#node/ingress-control/access-log-file.ts'
 import { DaemonDetours } from '#node/ingress-control/daemon-detours.ts'
 import { IngressSupervisor } from '#node/ingress-control/ingress-supervisor.ts'
@@ -345,6 +347,7 @@ async function startDataPlane(context: AfterControlPlane) {
     user: context.ingressUser,
     detours,
     nodeHosts: () => nodeHostsOf(store.view.catalog, (peer) => detours.sourcesOf(peer)),
+    slotOf: (task) => taskById(store.view.catalog, task)?.slot,
     signingKey: node.identity.libp2pPrivateKey,
     handoverTimeoutMs: config.ingressHandoverTimeout,
     logFormat: config.logFormat,
@@ -354,6 +357,11 @@ async function startDataPlane(context: AfterControlPlane) {
     clock,
   })
   scope.defer(() => ingress.stop(context.stopRequest()))
+
+  const applyHistorySetting = (): void =>
+    ingress.history.setEnabled(storedEdgeSettings(store.view.catalog).ForgetsRequests !== true)
+  applyHistorySetting()
+  scope.defer(store.onChange(applyHistorySetting))
 
   ingress.setIdentity(node.identity)
   node.onIdentity((identity) => ingress.setIdentity(identity))

@@ -107,6 +107,7 @@ export async function startApi(
     ingressPorts: () => (ingress.pid === null ? null : listIngressPorts(ingress)),
     recentDisruptions: (periodMs) => ingress.disruptions.within(periodMs),
     pollTap: (poll) => ingress.pollTap(poll),
+    queryHistory: (query) => ingress.history.query(query),
     queryBan: (query) => ingress.queryBan(query),
     routeTable: () => ingress.table,
     failingServers: () => new Map(ingress.counts.failingServers),

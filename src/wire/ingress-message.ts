@@ -332,7 +332,12 @@ const change: z.ZodType<RouteDelta> = tableFields.extend({
 
 /** Validates a message from the daemon. */
 export const toIngressSchema = z.discriminatedUnion('kind', [
-  z.object({ kind: z.literal('hello'), version: z.string() }),
+  /** A daemon of 1.4 lacks `takesHistory`, and would close the connection at a `history-text`. */
+  z.object({
+    kind: z.literal('hello'),
+    version: z.string(),
+    takesHistory: z.boolean().exactOptional(),
+  }),
   z.object({ kind: z.literal('identity'), identity }),
   z.object({ kind: z.literal('routes'), table }),
   /** A delta against the table that was last sent on this connection. */
@@ -372,6 +377,7 @@ export const toIngressSchema = z.discriminatedUnion('kind', [
   }),
   /** The daemon has dealt with the last `access-text`, so the ingress may send the next. */
   z.object({ kind: z.literal('access-text-taken') }),
+  z.object({ kind: z.literal('history-text-taken') }),
   /** The reply is a `tap-report` with the same id. */
   z.object({ kind: z.literal('tap-poll'), id: count, poll: tapPollSchema }),
   /** Asks whether CrowdSec's list has an address. The reply is a `ban-verdict` with the same id. */
@@ -488,6 +494,12 @@ export const fromIngressSchema = z.discriminatedUnion('kind', [
     kind: z.literal('access-text'),
     /** The lines, as UTF-8 in Base64, because escaping their quotes costs more. */
     encoded: z.string().max(4 * maxAccessTextLength),
+    dropped: count,
+  }),
+  /** Like `access-text`, with a `HistoryRecord` in JSON on each line. */
+  z.object({
+    kind: z.literal('history-text'),
+    text: z.string().max(maxAccessTextLength),
     dropped: count,
   }),
   z.object({ kind: z.literal('tap-report'), id: count, report: tapReportSchema }),

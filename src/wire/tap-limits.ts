@@ -18,3 +18,8 @@ export const escapeTapText = (raw: string): string =>
     .slice(0, maxTextLength)
     .replaceAll(/[^ -~]/g, percentEncode)
     .slice(0, maxTextLength)
+
+/** How long a node keeps its failed and slow requests. */
+export const maxHistoryAgeMs: number = 7 * 24 * 3_600_000
+/** The most kept requests in one report. */
+export const maxHistoryLines = 1000

@@ -1,6 +1,12 @@
 // Validates the messages of `tap.ts`. It is a file of its own, so that a worker thread of the ingress loads no schema library.
 import * as z from 'zod'
-import { escapeTapText, maxEarlierPerKind, maxTapLines, notableKinds } from './tap-limits.ts'
+import {
+  escapeTapText,
+  maxEarlierPerKind,
+  maxHistoryLines,
+  maxTapLines,
+  notableKinds,
+} from './tap-limits.ts'
 
 const names = z.array(z.string()).readonly()
 
@@ -15,6 +21,8 @@ const filter = z.object({
   /** An address, a subnet, or the name of a calling service. */
   client: z.string().optional(),
   minDurationMs: z.number().optional(),
+  /** It selects only among the earlier requests. */
+  requestId: z.string().optional(),
 })
 
 /** Validates a `TapPoll`. */
@@ -46,6 +54,8 @@ const line = z.object({
   service: text,
   task: text,
   taskNode: text,
+  /** The slot of a kept request's task, which the catalog may have dropped since. */
+  taskSlot: figure.exactOptional(),
   stoppedAt: step,
   slowestStep: step,
   reason: text,
@@ -58,6 +68,33 @@ const line = z.object({
   notable: z.enum(notableKinds).nullable(),
 })
 
+/** Validates a `HistoryRecord`, and escapes its texts. */
+export const historyRecordSchema = line.omit({ ageMs: true }).extend({
+  /** The node's wall-clock time. */
+  endedAtMs: z.int().min(0),
+  /** How many earlier requests of its site and kind have no record, and when the first of them ended. */
+  leftOut: z.object({ count: figure, sinceMs: z.int().min(0) }).exactOptional(),
+})
+
+/** Validates a `HistoryQuery`. It has ages, so that the nodes' clocks need not agree. */
+export const historyQuerySchema = z.object({
+  filter,
+  minAgeMs: z.number(),
+  maxAgeMs: z.number(),
+  maxLines: z.int().min(1).max(maxHistoryLines),
+})
+
+/** Validates a `HistoryReport`. */
+const historyReportSchema = z.object({
+  lines: z.array(line).max(maxHistoryLines),
+  /** How many further records have matched. */
+  dropped: figure,
+  /** How many requests of the selected sites have no record. It may count some from outside the period. */
+  leftOut: figure,
+  /** Why the node cannot tell. */
+  gap: z.enum(['history-off', 'history-unreadable']).nullable(),
+})
+
 /** Validates a `TapReport`, and escapes its texts. */
 export const tapReportSchema = z.object({
   lines: z.array(line).max(maxTapLines),
@@ -67,4 +104,6 @@ export const tapReportSchema = z.object({
   dropped: figure,
   /** Why an unknown number of requests is missing. */
   gap: z.enum(['no-ingress', 'old-ingress', 'silent', 'too-many-taps']).nullable(),
+  /** The daemon's answer to a `HistoryQuery` that came with the poll. A node of 1.4 gives none. */
+  history: historyReportSchema.exactOptional(),
 })

@@ -2,7 +2,12 @@
 // and its ingress, and the ingress's threads.
 import type * as z from 'zod'
 import { maxEarlierPerKind, notableKinds } from './tap-limits.ts'
-import type { tapPollSchema, tapReportSchema } from './tap-schema.ts'
+import type {
+  historyQuerySchema,
+  historyRecordSchema,
+  tapPollSchema,
+  tapReportSchema,
+} from './tap-schema.ts'
 
 /** Why a request is kept for taps that open later. */
 export type NotableKind = (typeof notableKinds)[number]
@@ -19,6 +24,34 @@ export type TapLine = Readonly<TapReport['lines'][number]>
 /** The reply to a `TapPoll`. */
 export type TapReport = Readonly<z.infer<typeof tapReportSchema>>
 
+/** A failed or slow request, as its node keeps it. */
+export type HistoryRecord = Readonly<z.infer<typeof historyRecordSchema>>
+
+/** Selects among the requests that a node has kept. */
+export type HistoryQuery = Readonly<z.infer<typeof historyQuerySchema>>
+
+/** The reply to a `HistoryQuery`. */
+export type HistoryReport = Readonly<NonNullable<TapReport['history']>>
+
+/** Names the requests that have one share of a history: those of one site and `NotableKind`. */
+export const shareOf = ({
+  notable,
+  route,
+  service,
+}: Pick<TapLine, 'notable' | 'route' | 'service'>): string => `${notable} ${route || service}`
+
+/** Returns the newest `maxLines` lines. The sites take turns, so that a busy one does not hide the trouble of another. */
+export function selectInTurns<
+  Line extends Pick<TapLine, 'ageMs' | 'notable' | 'route' | 'service'>,
+>(lines: readonly Line[], maxLines: number): Line[] {
+  const newestFirst = lines.toSorted((left, right) => left.ageMs - right.ageMs)
+  return [...Map.groupBy(newestFirst, shareOf).values()]
+    .flatMap((ofSite) => ofSite.map((entry, turn) => ({ entry, turn })))
+    .sort((left, right) => left.turn - right.turn)
+    .slice(0, maxLines)
+    .map(({ entry }) => entry)
+}
+
 /** Returns a report without requests. */
 export const emptyTapReport = (gap: TapReport['gap'] = null): TapReport => ({
   lines: [],
@@ -27,22 +60,16 @@ export const emptyTapReport = (gap: TapReport['gap'] = null): TapReport => ({
   gap,
 })
 
-/**
- * Returns a few new lines of each `NotableKind`. The routes and services take turns, so that a busy
- * site does not hide the trouble of another.
- */
+/** Returns a few new lines of each `NotableKind`. */
 export function selectEarlier<
   Line extends Pick<TapLine, 'ageMs' | 'notable' | 'route' | 'service'>,
 >(lines: readonly Line[]): Line[] {
-  const newestFirst = lines.toSorted((left, right) => left.ageMs - right.ageMs)
-  return notableKinds.flatMap((kind) => {
-    const ofKind = newestFirst.filter(({ notable }) => notable === kind)
-    return [...Map.groupBy(ofKind, ({ route, service }) => route || service).values()]
-      .flatMap((ofSite) => ofSite.map((entry, turn) => ({ entry, turn })))
-      .sort((left, right) => left.turn - right.turn)
-      .slice(0, maxEarlierPerKind)
-      .map(({ entry }) => entry)
-  })
+  return notableKinds.flatMap((kind) =>
+    selectInTurns(
+      lines.filter(({ notable }) => notable === kind),
+      maxEarlierPerKind,
+    ),
+  )
 }
 
 /** Merges the reports of threads or processes. Lines beyond `maxLines` count as dropped. */

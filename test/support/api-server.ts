@@ -90,6 +90,7 @@ export async function startApi(
     exposedPorts: () => Promise.resolve([]),
     queryBan: () => Promise.resolve(null),
     pollTap: () => Promise.resolve(emptyTapReport()),
+    queryHistory: () => Promise.resolve({ lines: [], dropped: 0, leftOut: 0, gap: null }),
     readCalls: () => Promise.resolve(emptyCallRecord(Date.now())),
     recentDisruptions: () => [],
     refreshVolume: () => {},

@@ -234,6 +234,7 @@ export const observationSchema: z.ZodType<NodeObservation> = z.object({
   accessLog: z
     .object({ path: text, isFailing: z.boolean(), lostLines: z.int(), reason: error })
     .exactOptional(),
+  historyError: text.exactOptional(),
   mtu: z
     .object({
       lossyPaths: z

@@ -82,6 +82,7 @@ const changeSchema = z.strictObject({
   Constraints: z.array(z.string().max(1024)).max(64).exactOptional(),
   ExposedByDefault: z.boolean().exactOptional(),
   InsecureSkipVerify: z.boolean().exactOptional(),
+  ForgetsRequests: z.boolean().exactOptional(),
   Trust: ranges.exactOptional(),
   ProxyProtocolTrust: ranges.exactOptional(),
   /** The format of the access log. The empty text turns the log off. */

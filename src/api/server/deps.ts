@@ -16,7 +16,7 @@ import type { RepositoryAccess } from '#model/backup/access.ts'
 import type { CallRecord } from '#model/calls/call-record.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
 import type { ClusterView, IngressPort } from '#model/observed.ts'
-import type { TapPoll, TapReport } from '#wire/tap.ts'
+import type { HistoryQuery, HistoryReport, TapPoll, TapReport } from '#wire/tap.ts'
 import type { BanQuery, BanVerdict } from '#wire/crowdsec.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import type { AuditLog } from '../recorders/audit-log.ts'
@@ -126,6 +126,8 @@ export interface ApiDeps extends UsageSources {
   readonly trafficController: () => TrafficController | null
   /** Polls a tap in this node's ingress. */
   readonly pollTap: (poll: TapPoll) => Promise<TapReport>
+  /** Searches the failed and slow requests that this node has kept. */
+  readonly queryHistory: (query: HistoryQuery) => Promise<HistoryReport>
   /** Asks a ban list of this node's ingress about an address. Null if that gives no verdict. */
   readonly queryBan: (query: BanQuery) => Promise<BanVerdict | null>
   /** The route table of this node's ingress. Null until it has one. */

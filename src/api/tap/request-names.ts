@@ -35,6 +35,7 @@ export function renderRequests(
     const Service =
       (task && serviceById(catalog, task.serviceId)?.name) ?? container ?? line.service
     const TaskNode = nodeName(line.taskNode)
+    const slot = task ? task.slot || TaskNode : line.taskSlot
     return {
       Time: new Date(polledAtMs - line.ageMs).toISOString(),
       Node: nodeName(line.node),
@@ -48,7 +49,7 @@ export function renderRequests(
       Status: line.status,
       Route: router ? escapeTapText(router.name) : line.route,
       Service,
-      Task: task ? `${Service}.${task.slot || TaskNode}` : (container ?? nameOfUnknownTask(line)),
+      Task: slot ? `${Service}.${slot}` : (container ?? nameOfUnknownTask(line)),
       TaskNode,
       Middleware: stepName(router, line.stoppedAt),
       SlowestGuard: stepName(router, line.slowestStep),

@@ -14,10 +14,11 @@ import type { EdgeUpstream } from '#model/edge/resolve/upstreams.ts'
 import { parseGoDuration } from '#model/formats/units.ts'
 import { httpLabel } from '#model/labels/http-label.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { TapQuery } from '#model/responses/tap.ts'
+import { isLookup, type TapQuery } from '#model/responses/tap.ts'
 import { serviceByName, servicesNamed, type ServiceView } from '#model/service.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
-import type { TapFilter } from '#wire/tap.ts'
+import type { HistoryQuery, TapFilter } from '#wire/tap.ts'
+import { maxHistoryAgeMs } from '#wire/tap-limits.ts'
 import { badRequest, missing } from '../server/api-error.ts'
 import { suggestServices } from '../server/lookup.ts'
 
@@ -43,7 +44,43 @@ export function parseTapQuery(view: ClusterView, query: URLSearchParams): TapFil
     pathPrefix: read('path', parsePath),
     client: read('client', (client) => resolveClient(view, client)),
     minDurationMs: read('min-duration', parseMinDuration),
+    requestId: read('id', parseRequestId),
   }
+}
+
+/** The ages of the kept requests that a look-up selects. */
+export type TapPeriod = Pick<HistoryQuery, 'minAgeMs' | 'maxAgeMs'>
+
+/**
+ * Returns the period of a look-up, or null for a live tap.
+ *
+ * @throws ApiError 400 for a malformed time, or an empty period.
+ */
+export function parseTapPeriod(query: URLSearchParams, nowMs: number): TapPeriod | null {
+  if (!isLookup(Object.fromEntries(query))) return null
+  const ageOf = (name: 'since' | 'until'): number | undefined => {
+    const text = query.get(name) ?? ''
+    if (text === '') return undefined
+    if (/^-?\d{1,12}(?:\.\d{1,9})?$/.test(text)) return nowMs - Number(text) * 1000
+    throw badRequest(`invalid ${name} ${quote(text)}`, 'it must be in Unix seconds')
+  }
+
+  const [maxAgeMs, minAgeMs] = [ageOf('since'), ageOf('until')]
+  if ((minAgeMs ?? -Infinity) > (maxAgeMs ?? Infinity)) {
+    throw badRequest('the period is empty', 'it ends before it begins', 'swap --since and --until')
+  }
+  return { minAgeMs: minAgeMs ?? 0, maxAgeMs: maxAgeMs ?? maxHistoryAgeMs }
+}
+
+function parseRequestId(text: string): string {
+  const id = text.trim().toLowerCase()
+  if (/^[\da-f]{16}-[\da-f]{1,14}$/.test(id)) return id
+  const why = 'the ingress makes no id of this form'
+  throw badRequest(
+    `invalid request id ${quote(text)}`,
+    why,
+    'copy it from the error page, such as 975098a3c316b602-1f',
+  )
 }
 
 /** Explains why a tap stays empty, or shows other requests than its user may expect. */

@@ -149,6 +149,7 @@ export class IngressWorker {
   readonly #stalls: StalledDownloads
   readonly #accessLog: AccessLog
   readonly #accessFile: LineQueue
+  readonly #history: LineQueue
   readonly #errors = new ErrorTable()
   readonly #warningThrottle: LogThrottle
   /**
@@ -238,6 +239,7 @@ export class IngressWorker {
     this.#dialer = dialer
     this.#accessLog = new AccessLog(clock, (batch) => send({ kind: 'access', batch }))
     this.#accessFile = new LineQueue(clock, (batch) => send({ kind: 'access-text', ...batch }))
+    this.#history = new LineQueue(clock, (batch) => send({ kind: 'history-text', ...batch }))
     this.#http = new HttpConnectionManager({
       loop,
       routes,
@@ -247,6 +249,7 @@ export class IngressWorker {
       isSilent: (node) => this.#tunnelPool.linkTo(node)?.isSilent ?? false,
       accessLog: this.#accessLog,
       writeAccessLine: (line) => this.#accessFile.add(line),
+      writeHistory: (text) => this.#history.add(text),
       load: this.load,
       onGatewayError: (error) => this.#warnGatewayError(error),
       onErrorResponse: (error) => this.#recordError(error),
@@ -332,6 +335,8 @@ export class IngressWorker {
         return this.#accessLog.acknowledge()
       case 'access-text-taken':
         return this.#accessFile.acknowledge()
+      case 'history-text-taken':
+        return this.#history.acknowledge()
       default:
         return unreachable(message)
     }
@@ -772,7 +777,8 @@ export class IngressWorker {
       const isBusy = this.openConnections > 0 || loop.hasUnsent()
       if (isBusy || this.#tunnelServer.awaitsPeers) return void (busyAtMs = clock.monotonicMs())
       if (clock.monotonicMs() - busyAtMs < quietMs) return
-      if (!this.#accessFile.isEmpty) return
+      this.#http.context.taps.history?.flush()
+      if (!this.#accessFile.isEmpty || !this.#history.isEmpty) return
       this.#cancelFinishPoll()
       this.#accessLog.flush()
       this.reportCounters()

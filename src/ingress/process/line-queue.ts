@@ -9,7 +9,7 @@ const defaultMaxLength = 8 * 1024 * 1024
 const drainTimeoutMs = 1000
 
 /**
- * Passes the lines of the access log file on in batches, one at a time: from a worker to the main
+ * Passes the lines of the access log file, or of the history of requests, on in batches, one at a time: from a worker to the main
  * thread, and from there to the daemon. If the receiver is slow or absent, lines beyond a bound are
  * dropped and counted, and the caller never waits.
  */

@@ -68,6 +68,8 @@ export interface WorkerPoolEvents {
   onAccess(batch: AccessBatch): Promise<void>
   /** Lines for the edge's access log file. */
   onAccessText?(batch: AccessText): void
+  /** Records for the node's history of failed and slow requests. */
+  onHistoryText?(batch: AccessText): void
   onWarning(message: string, fields: WarningFields): void
   onFinished(): void
 }
@@ -504,6 +506,9 @@ export class WorkerPool {
       case 'access-text':
         events.onAccessText?.(message)
         return worker.handle.post({ kind: 'access-text-taken' })
+      case 'history-text':
+        events.onHistoryText?.(message)
+        return worker.handle.post({ kind: 'history-text-taken' })
       case 'warning':
         return events.onWarning(message.message, message.fields)
       case 'ban-lists':

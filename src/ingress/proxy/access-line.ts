@@ -27,6 +27,9 @@ export interface CapturedRequest {
 export interface FinishedRequest {
   /** The request's sequence number, which each worker thread counts for itself. */
   readonly number: number
+  /** Its id on an error page and in a tap, and the reason that a tap gives. Only `json` has them. */
+  readonly id: string
+  readonly reason: string
   /** The peer's address, or the one that a trusted proxy has stated. */
   readonly client: string
   readonly user: string
@@ -146,6 +149,8 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
     OriginDuration: duration - overhead,
     OriginStatus: upstreamKey === null ? 0 : status,
     Overhead: overhead,
+    // Traefik has no such key.
+    Reason: end.reason || undefined,
     RequestAddr: authority,
     RequestContentSize: end.bytesIn,
     RequestCount: end.number,
@@ -173,6 +178,7 @@ function formatJson(request: CapturedRequest, end: FinishedRequest): string {
     msg: '',
     request_Referer: decodeUtf8(request.referer) || undefined,
     'request_User-Agent': decodeUtf8(request.userAgent) || undefined,
+    'request_X-Request-Id': end.id,
     time: `${secondOf(end.startedAtMs + end.durationMs).iso}Z`,
   })
   return `${line}\n`

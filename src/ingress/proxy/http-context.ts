@@ -23,6 +23,8 @@ export interface HttpDeps extends EdgeRouterDeps {
   readonly accessLog: AccessLog
   /** Takes one line of the edge's access log file, with its line break. Default: it is dropped. */
   readonly writeAccessLine?: (line: string) => void
+  /** Takes one record of the node's history of failed and slow requests. Default: none is made. */
+  readonly writeHistory?: (text: string) => void
   readonly load: NodeLoad
   /** Default: the system's folder for temporary files. */
   readonly spool?: SpoolOptions | undefined
@@ -54,7 +56,7 @@ export class HttpContext {
   readonly edge: EdgeRouter
   readonly sweeps: SweepTimer
   readonly spool: Spool
-  readonly taps: Taps = new Taps(this)
+  readonly taps: Taps
   /** The HTTP state of each upstream, by its key. */
   readonly upstreams = new Map<string, HttpUpstream>()
   /**
@@ -78,6 +80,7 @@ export class HttpContext {
     this.upstreamCodec = upstreamCodec
     this.edge = edge
     this.sweeps = sweeps
+    this.taps = new Taps(this, deps.writeHistory && { clock: deps.clock, write: deps.writeHistory })
     this.spool = new Spool(deps.spool ?? { directory: tmpdir() }, deps.load.counts, deps.clock)
     const digits = Array.from({ length: 16 }, () => deps.random.below(16).toString(16))
     this.requestIdPrefix = ascii(`${digits.join('')}-`)

@@ -4,6 +4,7 @@ import { isClientFailure, unroutedId, type FailureKind } from '#wire/ingress-ser
 import type { Endpoint } from '#wire/tables/route-table.ts'
 import { HttpCounters } from '../stats/counters.ts'
 import type { RequestTrace } from '../tap/request-trace.ts'
+import { reasonOf } from '../tap/tap-line.ts'
 import { resolveClientAddress } from '../http/message/forwarding.ts'
 import type { RequestHead } from '../http/message/message.ts'
 import type { DownstreamStream } from '../http/message/streams.ts'
@@ -139,7 +140,7 @@ export class RequestRecord {
   }
 
   /** Writes the line of the access log file, if the request was captured and has none yet. */
-  #writeFileLine(user: string, waitMs: number): void {
+  #writeFileLine(isComplete: boolean, user: string, waitMs: number): void {
     const request = this.#captured
     if (request === null) return
     this.#captured = null
@@ -147,6 +148,8 @@ export class RequestRecord {
     const durationMs = this.elapsedMs
     const line = formatLine(request, {
       number: this.#request.forwarding.requestNumber,
+      id: request.format === 'json' ? this.#request.id : '',
+      reason: this.trace === null ? '' : reasonOf(this.trace, isComplete),
       client: this.client,
       user,
       bytesIn: this.#downstream.requestBody.dataBytes,
@@ -288,10 +291,10 @@ export class RequestRecord {
    * @param waitMs - How long the request was pending.
    */
   end(isComplete: boolean, user: string, waitMs: number): void {
+    this.#endCount()
+    this.#writeFileLine(isComplete, user, waitMs)
     if (this.trace) this.#context.taps.end(this.trace, this.#request.route.upstream, isComplete)
     this.trace = null
-    this.#endCount()
-    this.#writeFileLine(user, waitMs)
     this.#log(isComplete, waitMs)
   }
 

@@ -34,7 +34,7 @@ export function toTapLine(trace: RequestTrace, requestId: string, ageMs: number)
     taskNode: endpoint === null || endpoint.server ? '' : endpoint.node,
     stoppedAt: stepOf(trace, trace.stoppedAt),
     slowestStep: stepOf(trace, trace.slowestStep),
-    reason: reasonOf(trace),
+    reason: reasonOf(trace, trace.isComplete),
     retries: trace.retries,
     guardsMs: trace.spentIn(phases.guards),
     waitMs: trace.spentIn(phases.wait),
@@ -65,14 +65,11 @@ function stepOf({ route }: RequestTrace, index: number): TapLine['stoppedAt'] {
   return kind === undefined ? null : { kind, fromEnd: middlewares.length - index }
 }
 
-function reasonOf({
-  isComplete,
-  isDrained,
-  failure,
-  reason,
-  detail,
-  status,
-}: RequestTrace): string {
+/** Returns why the ingress itself has answered, or why the response is incomplete. Empty for any other request. */
+export function reasonOf(
+  { isDrained, failure, reason, detail, status }: RequestTrace,
+  isComplete: boolean,
+): string {
   if (isDrained) return 'the stream was closed because its task stops'
   if (!isComplete) return interruptions[failure ?? 'client-gone'] ?? 'the client left'
   if (status < 400) return ''

@@ -11,6 +11,7 @@ import {
 import { maxEarlierPerKind } from '#wire/tap-limits.ts'
 import type { DownstreamPeer } from '../http/message/forwarding.ts'
 import type { Upstream } from '../upstream/route-index.ts'
+import { HistoryFeed, type HistoryFeedDeps } from './history-feed.ts'
 import { RequestTrace } from './request-trace.ts'
 import { toTapLine } from './tap-line.ts'
 import { compileTapFilter, type TracePredicate } from './trace-filter.ts'
@@ -45,6 +46,7 @@ const userAgentsAfterSlowMs = 60_000
 
 /** One worker's open taps, and the notable requests that a new tap starts with. */
 export class Taps {
+  readonly history: HistoryFeed | undefined
   readonly #context: TapContext
   readonly #traces: ObjectPool<RequestTrace>
   /** Kept by route and by kind, so that a scanner's 404s displace no other site's failures. */
@@ -54,7 +56,10 @@ export class Taps {
   #open: OpenTap[] = []
   #copiesUserAgentsUntilMs = -Infinity
 
-  constructor(context: TapContext) {
+  /** @param history - Gets the failed and the slow requests. Without it, they are only in memory. */
+  constructor(context: TapContext, history?: Omit<HistoryFeedDeps, 'describe'>) {
+    this.history =
+      history && new HistoryFeed({ ...history, describe: (trace) => this.#describe(trace, 0) })
     this.#context = context
     this.#traces = new ObjectPool(() => new RequestTrace(context.nowMs), maxFreeTraces)
   }
@@ -93,7 +98,9 @@ export class Taps {
     const matches = compileTapFilter(filter)
     const expiresAtMs = nowMs + leaseMs
     this.#open.push({ id, matches, maxLines, expiresAtMs, collected: [], dropped: 0 })
-    if (previous === undefined) return { ...emptyTapReport(), earlier: this.#earlier(matches) }
+    if (previous === undefined) {
+      return { ...emptyTapReport(), earlier: this.#earlier(matches, filter.requestId) }
+    }
 
     const { collected, dropped } = previous
     const lines = collected.map(({ line, endedAtMs }) => ({ ...line, ageMs: nowMs - endedAtMs }))
@@ -132,10 +139,13 @@ export class Taps {
     const oldest = traces.length < maxEarlierPerKind ? undefined : traces.shift()
     if (oldest !== undefined) this.#traces.release(oldest)
     traces.push(trace)
+    if (kind !== 'refused') this.history?.add(trace, traces)
   }
 
-  #earlier(matches: TracePredicate): TapLine[] {
+  #earlier(matches: TracePredicate, requestId: string | undefined): TapLine[] {
     const nowMs = this.#context.nowMs()
+    const hasId = ({ requestNumber }: RequestTrace): boolean =>
+      requestId === undefined || this.#context.formatRequestId(requestNumber) === requestId
     const candidates = [...this.#notable.values()]
       .flatMap((kept) => Object.values(kept).flat())
       .map((trace) => ({
@@ -145,7 +155,7 @@ export class Taps {
         service: trace.service,
         ageMs: nowMs - trace.changedAtMs,
       }))
-      .filter(({ trace, ageMs }) => ageMs <= maxEarlierAgeMs && matches(trace))
+      .filter(({ trace, ageMs }) => ageMs <= maxEarlierAgeMs && matches(trace) && hasId(trace))
     return selectEarlier(candidates).map(({ trace, ageMs }) => this.#describe(trace, ageMs))
   }
 

@@ -42,6 +42,7 @@ export const routesCheck: DoctorCheck = {
     ...failingRequests(examination, 'route'),
     ...checkResponses(examination),
     ...checkAccessLogs(examination),
+    ...checkHistories(examination),
     ...checkBouncers(examination),
   ],
   gaps({ routes, activeServices, hasQuorum }, findings) {
@@ -232,6 +233,21 @@ function checkAccessLogs(examination: Examination): Finding[] {
     const hint =
       'check the space and the speed of its disk; fail2ban and CrowdSec do not see the requests that it lacks'
     return [{ ...finding(what, hint), why: quote(reason) }]
+  })
+}
+
+function checkHistories(examination: Examination): Finding[] {
+  return checkEachNode(examination, ({ observation: { historyError } }) => {
+    if (historyError === undefined) return []
+    const what = 'failed and slow requests cannot be kept, so `meshctl tap --id` does not find them'
+    return [
+      {
+        severity: 'warning',
+        what,
+        why: quote(historyError),
+        hint: 'check the disk of the data directory',
+      },
+    ]
   })
 }
 

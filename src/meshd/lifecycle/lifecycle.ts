@@ -478,7 +478,7 @@ export class Lifecycle implements AsyncDisposable {
     await clearNodeState(disk)
     await disk.erase()
     await removeSuccession(disk)
-    for (const folder of ['events', 'images']) {
+    for (const folder of ['events', 'images', 'requests']) {
       await rm(join(config.dataDir, folder), { recursive: true, force: true })
     }
     this.#wasLocked = false

@@ -317,6 +317,8 @@ export interface NodeObservation {
   readonly processes: readonly ProcessObservation[]
   /** The state of the edge's access log file. Absent unless the node writes that file. */
   readonly accessLog?: AccessLogObservation | undefined
+  /** Why the node cannot keep its failed and slow requests. */
+  readonly historyError?: string | undefined
   readonly mtu?: MtuObservation
   readonly load?: LoadObservation | undefined
   readonly bouncers?: readonly BouncerCount[] | undefined

@@ -33,6 +33,7 @@ export const edgeSettingRows: {
   Trust: { kind: 'custom', flag: 'trust' },
   ProxyProtocolTrust: { kind: 'custom', flag: 'trust-proxy-protocol' },
   AccessLogFormat: { kind: 'custom', flag: 'access-log' },
+  ForgetsRequests: { kind: 'switch', flag: 'forget-requests' },
   Limits: { kind: 'custom', flag: 'limit' },
   Network: { kind: 'custom', flag: 'services-opt' },
   TraefikReach: { kind: 'custom', flag: null },

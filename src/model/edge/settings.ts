@@ -29,6 +29,8 @@ export interface EdgeSettings {
   readonly ProxyProtocolTrust?: readonly string[]
   /** Every request goes to the node's access log file in this format. Empty or absent: there is no file. */
   readonly AccessLogFormat?: AccessLogFormat | ''
+  /** The nodes write no failed or slow request to their disks. It applies while the edge is off too. */
+  readonly ForgetsRequests?: boolean
   /** The timeouts and size limits that differ from the defaults, such as `body-timeout: 2h`. */
   readonly Limits?: Readonly<Record<string, string>>
   /** The network to dial from, for services without `traefik.swarm.network`. Empty or absent: none. */

@@ -15,7 +15,15 @@ export type TapQuery = {
   client?: string | undefined
   /** The shortest duration, such as `500ms`. */
   'min-duration'?: string | undefined
+  /** Unix seconds. Like `id`, each selects among the kept requests, and the stream then has one batch. */
+  since?: string | undefined
+  until?: string | undefined
+  /** A request id, as on an error page. */
+  id?: string | undefined
 }
+
+/** Whether a query asks for the kept requests, and not for live ones. */
+export const isLookup = ({ since, until, id }: TapQuery): boolean => Boolean(since || until || id)
 
 /** Where a request's time went. The parts add up to its duration. */
 export interface TapPhases {
@@ -76,6 +84,8 @@ export interface TapBatch {
   readonly Requests: readonly TappedRequest[]
   /** How many matching requests were left out since the previous batch. */
   readonly Dropped: number
+  /** In a look-up: how many failed or slow requests of the selected sites and time the nodes have not kept, at most. */
+  readonly LeftOut?: number
   /** The nodes whose requests this batch lacks. */
   readonly Missing: readonly MissingNode[]
   /** Remarks on the query. Only the first batch has any. */

@@ -110,6 +110,7 @@ export async function observeNode(
     bouncers: parts.bouncers?.(),
     processes: await parts.processes(),
     accessLog: parts.ingressProcess()?.accessLog,
+    historyError: parts.ingressProcess()?.historyError,
     ...(ingress && { ingress }),
     ...(exposedTokenFile && { exposedTokenFile }),
   }

@@ -30,6 +30,7 @@ import {
 } from '#wire/ingress-message.ts'
 import { coalesce } from '../state/cluster-store.ts'
 import { AccessLogFile, accessLogPath, type AccessLogDeps } from './access-log-file.ts'
+import { RequestHistory, type RequestHistoryDeps } from './request-history.ts'
 import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import type { DaemonDetours } from './daemon-detours.ts'
@@ -47,7 +48,11 @@ import { maxReportedPeers, Predecessors, stopMarginMs } from './predecessors.ts'
 import { signTable, verifyTable } from './table-signature.ts'
 
 export interface IngressSupervisorOptions
-  extends IngressSettings, Pick<AccessLogDeps, 'nodeHosts'>, Omit<IngressLinkOptions, 'version'> {
+  extends
+    IngressSettings,
+    Pick<AccessLogDeps, 'nodeHosts'>,
+    Pick<RequestHistoryDeps, 'slotOf'>,
+    Omit<IngressLinkOptions, 'version'> {
   /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
   /** How long a replaced ingress may keep its connections. */
@@ -69,6 +74,8 @@ export interface ActiveIngress {
   readonly confinement: Confinement | null
   /** The state of the access log file. Undefined while the edge has no access log file. */
   readonly accessLog?: AccessLogObservation | undefined
+  /** Why the failed and slow requests cannot be kept. */
+  readonly historyError?: string | undefined
 }
 
 /**
@@ -120,6 +127,8 @@ export class IngressSupervisor {
   readonly #drains: IngressDrains
   /** The edge's access log file, which gets the lines of every ingress process. */
   readonly #accessLog: AccessLogFile
+  /** The failed and slow requests of every ingress process. */
+  readonly history: RequestHistory
   readonly #resolvers: ContainerResolvers
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
@@ -148,9 +157,11 @@ export class IngressSupervisor {
       version: options.version ?? productVersion,
       queryResolver: (query) => this.#resolvers.query(query),
       writeAccess: (lines, dropped) => this.#accessLog.write(lines, dropped),
+      writeHistory: (text, dropped) => this.history.write(text, dropped),
     }
     this.#log = options.log
     this.#accessLog = new AccessLogFile(accessLogPath(options.dataDir, process.env), options)
+    this.history = new RequestHistory(options)
     this.#drains = new IngressDrains(options)
     this.disruptions = new RecentDisruptions(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)
@@ -288,6 +299,7 @@ export class IngressSupervisor {
       confinement: this.#link.ready.confinement ?? null,
       isMeantConfined: Boolean(this.#options.user),
       accessLog: this.#accessLog.observe(),
+      historyError: this.history.error,
     }
   }
 
@@ -447,11 +459,13 @@ export class IngressSupervisor {
     this.#credentialsApplied.resolve()
     if (options.leaveRunning) {
       // A batch that is written but not acknowledged would be written again by the next daemon.
-      await this.#accessLog.close()
+      await Promise.all([this.#accessLog.close(), this.history.close()])
       this.#predecessors.detach()
     }
     await Promise.all([this.#stopActive(options), this.#predecessors.stop(this.#shutdownTimeoutMs)])
-    if (!options.leaveRunning) removeIngressFiles(this.#options.dataDir)
+    if (options.leaveRunning) return
+    removeIngressFiles(this.#options.dataDir)
+    await this.history.close()
   }
 
   async #stopActive(options: { readonly leaveRunning: boolean }): Promise<void> {

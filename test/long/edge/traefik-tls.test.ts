@@ -94,7 +94,9 @@ const comparable = {
       .replace(/" (40\d) \d+/, '" $1 *'),
   json(line: string): unknown {
     // Traefik has this field only in lines without a response of the task, where it is always 0.
-    const { GzipRatio: _, ...fields } = JSON.parse(line) as Record<string, unknown>
+    const { GzipRatio: _, ...all } = JSON.parse(line) as Record<string, unknown>
+    // Only the edge has these.
+    const { Reason: _reason, 'request_X-Request-Id': _id, ...fields } = all
     const varies = /^(?:Client(?:Addr|Host|Port)|.*Duration|Overhead|RequestCount|Start.*|time)$/
     return Object.entries(fields).map(([key, value]) => {
       const isOwnText = key === 'DownstreamContentSize' && fields['DownstreamStatus'] !== 200

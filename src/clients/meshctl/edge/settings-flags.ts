@@ -60,6 +60,10 @@ export const updateOptions = (): Option[] => [
     '--access-log <format>',
     "Log requests to a file on each node, in Traefik's format: common, json or none",
   ),
+  ...booleanOptions(
+    '--forget-requests',
+    'Delete the failed and slow requests that the nodes keep for `meshctl tap`, and keep none',
+  ),
   valueOption(
     '--ping <entrypoint>',
     'Answer /ping on this entry point even if a route matches the request; none turns that off',

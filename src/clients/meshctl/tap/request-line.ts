@@ -22,7 +22,7 @@ export function formatElapsed(ms: number): string {
  * Formats a request as one line, with its local time. The line says who answered and what was unusual,
  * so that an ordinary request fits a terminal. `--format` has the other fields.
  */
-export function formatRequest(request: TappedRequest): string {
+export function formatRequest(request: TappedRequest, showsId = false): string {
   const { Status, Method, Host, Path, Task, Reason, Retries, SlowestGuard } = request
   const time = new Date(request.Time).toTimeString().slice(0, 8)
   const duration = formatElapsed(request.DurationMs).padStart(6)
@@ -34,13 +34,16 @@ export function formatRequest(request: TappedRequest): string {
       const guard = field === 'GuardsMs' && SlowestGuard !== '' ? `(${SlowestGuard})` : ''
       return `${name}=${formatElapsed(request[field])}${guard}`
     })
+  const isUnusual = Reason !== '' || request.IsFailed || showsId
   const details = Object.entries({
     middleware: request.Middleware,
     reason: Reason && JSON.stringify(Reason),
     retries: Retries === 0 ? '' : String(Retries),
     task: Task,
     service: Task === '' && request.Middleware === '' ? request.Service : '',
-    node: Reason === '' ? '' : request.Node,
+    node: isUnusual ? request.TaskNode : '',
+    via: isUnusual && request.Node !== request.TaskNode ? request.Node : '',
+    id: showsId ? request.RequestID : '',
   }).flatMap(([name, value]) => (value === '' ? [] : `${name}=${value}`))
 
   const start = `${time} ${Status} ${duration} ${client} ${Method || '-'} ${Host + Path || '-'}`

@@ -1,11 +1,12 @@
 import { once } from 'node:events'
-import type { TapBatch, TapQuery, TappedRequest } from '#model/responses/tap.ts'
+import { isLookup, type TapBatch, type TapQuery, type TappedRequest } from '#model/responses/tap.ts'
 import type { MissingNode } from '#model/stats/stats-api.ts'
 import { nullIfNotFound } from '../../api-client/client-error.ts'
+import { parseTimestamp } from '../flags/value-parsers.ts'
 import { formatTable } from '../output/format.ts'
 import { printListing } from '../output/listing.ts'
 import { parseTemplate } from '../output/template.ts'
-import { usageError } from '../session/command-error.ts'
+import { CommandError, conflictError, exitCodes, usageError } from '../session/command-error.ts'
 import type { CliIo, Session } from '../session/session.ts'
 import { Screen } from '../top/screen.ts'
 import { ClientSummary } from './client-summary.ts'
@@ -14,7 +15,10 @@ import { PathSummary, summaryColumns } from './path-summary.ts'
 import { formatRequest } from './request-line.ts'
 
 /** The flags of `meshctl tap`. */
-export interface TapFlags extends Pick<TapQuery, 'status' | 'path' | 'client' | 'route'> {
+export interface TapFlags extends Pick<
+  TapQuery,
+  'status' | 'path' | 'client' | 'route' | 'since' | 'until' | 'id'
+> {
   readonly minDuration?: string
   readonly errors?: boolean
   readonly summary?: boolean
@@ -42,14 +46,20 @@ export async function showTap(
 
   const { io } = session
   io.exitOnClosedOutput()
-  const { status, path, client, route, minDuration } = flags
-  const query = { target, status, path, client, route, 'min-duration': minDuration }
+  const { status, path, client, route, minDuration, id } = flags
+  if (id === '') throw usageError('--id needs a request id')
+  const period = {
+    since: parseTimestamp(io, 'since', flags.since),
+    until: parseTimestamp(io, 'until', flags.until),
+  }
+  const query = { target, status, path, client, route, 'min-duration': minDuration, ...period, id }
   const quit = new AbortController()
   const signal = AbortSignal.any([io.watchInterrupt(), quit.signal])
   const batches = readBatches(session, query, signal)
 
   try {
-    if (flags.summary === true) await showSummary(io, batches, flags, quit)
+    if (isLookup(query)) await printLookup(io, session.client.tap(query, signal), flags)
+    else if (flags.summary === true) await showSummary(io, batches, flags, quit)
     else await printRequests(io, batches, flags, signal)
   } catch (error) {
     if (!signal.aborted) throw error
@@ -125,11 +135,59 @@ async function printRequests(
   }
 }
 
+/**
+ * Prints the kept requests that a look-up has found.
+ *
+ * @throws CommandError (not found) if no node has the request of `--id`.
+ */
+async function printLookup(
+  io: CliIo,
+  batches: AsyncIterable<TapBatch>,
+  { format, id }: TapFlags,
+): Promise<void> {
+  const render = rendererOf(format, true)
+  for await (const { Requests, Dropped, LeftOut, Missing, Warnings } of batches) {
+    if (LeftOut === undefined) {
+      throw conflictError(
+        'this manager runs a release that keeps no requests',
+        'upgrade it, or ask another manager',
+      )
+    }
+
+    io.out(Requests.map((request) => `${render(request)}\n`).join(''))
+    if (id !== undefined && Requests.length > 0) return
+
+    const warnings = [
+      ...Warnings,
+      ...Missing.map(describeMissing),
+      ...(Dropped > 0
+        ? [`${Dropped} older requests matched too; narrow the search with --until or a filter`]
+        : []),
+      ...(LeftOut > 0
+        ? [
+            `up to ${LeftOut} requests were left out, because too many of one site failed or were slow`,
+          ]
+        : []),
+    ]
+    for (const warning of warnings) io.err(`warning: ${warning}\n`)
+    if (id === undefined) {
+      if (Requests.length === 0) io.err('No kept request matches.\n')
+      return
+    }
+
+    throw new CommandError(exitCodes.notFound, {
+      what: `request ${id} not found`,
+      why: 'the nodes keep failed and slow requests for up to seven days, and only the last few refused ones',
+      hint: 'list the requests of that time with `meshctl tap SITE --since TIME`',
+    })
+  }
+}
+
 const without = (nodes: readonly MissingNode[], others: readonly MissingNode[]): MissingNode[] =>
   nodes.filter(({ NodeID }) => !others.some((other) => other.NodeID === NodeID))
 
-function rendererOf(format = ''): (request: TappedRequest) => string {
-  if (format === '' || format === 'table') return formatRequest
+function rendererOf(format = '', showsId = false): (request: TappedRequest) => string {
+  if (format === '' || format === 'table') return (request) => formatRequest(request, showsId)
   return format === 'json' ? JSON.stringify : parseTemplate(format).render
 }
 

@@ -357,7 +357,7 @@ export interface Endpoints extends DataEndpoints {
   'GET /mesh/stats/self/route': { query: { name: string }; response: Load[] }
   'GET /mesh/stats/self/{}': { response: Load[] }
   'GET /mesh/stats/usage/self': { query: { service?: string }; response: UsagePeaks }
-  'GET /mesh/tap/self': { query: { poll: string }; response: object }
+  'GET /mesh/tap/self': { query: { poll: string; history?: string }; response: object }
   'GET /mesh/traffic/self': { query: { fresh?: Flag }; response: TrafficReport }
   'POST /mesh/traffic/wake/{}': { query: { cause?: string }; response: EmptyResult }
   'DELETE /mesh/volumes/self/{}': { response: null }

@@ -11,7 +11,13 @@ import { edgeObject } from '#model/cluster/edge.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
-import { emptyTapReport, type TapPoll, type TapReport } from '#wire/tap.ts'
+import {
+  emptyTapReport,
+  type HistoryQuery,
+  type HistoryReport,
+  type TapPoll,
+  type TapReport,
+} from '#wire/tap.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -112,7 +118,7 @@ test("another node's text is escaped and stays its own, and nodes without a repo
   const { out, err } = await succeeded(tap(api))
   assert.equal(
     out.slice('00:00:00 '.length),
-    '200  2.0ms 192.0.2.7 GET a.test/%1B[2J%0A%9B reason="\\" (quoted: this)" task=fast node=n2\n',
+    '200  2.0ms 192.0.2.7 GET a.test/%1B[2J%0A%9B reason="\\" (quoted: this)" task=fast via=n2\n',
   )
   assert.match(err, /node n3 are missing.*node n1 are missing: it has no running ingress.* 7 more/s)
 })
@@ -243,4 +249,86 @@ test('a tap finds a login server, a Compose project, a server and a router by th
   const { out, err } = await tap(api, 'nas.test')
   assert.doesNotMatch(err, /warning/)
   assert.match(out, / task=08e5dced26d5$/m)
+})
+
+const id = '975098a3c316b602-1f'
+const failed = {
+  ...line,
+  requestId: id,
+  status: 502,
+  notable: 'failed',
+  reason: 'closed',
+  task: 'gone',
+  taskSlot: 3,
+  taskNode: 'n9',
+} as const
+
+/** Starts a node that has `history` on its disk, and `earlier` in memory. */
+const startWithHistory = (
+  history: (query: HistoryQuery) => Partial<HistoryReport>,
+  earlier: TapReport['earlier'] = [],
+): Promise<ApiServer> =>
+  startApi(
+    {
+      pollTap: () => Promise.resolve({ ...emptyTapReport(), earlier }),
+      queryHistory: (query) =>
+        Promise.resolve({ lines: [], dropped: 0, leftOut: 0, gap: null, ...history(query) }),
+    },
+    { nodes: ['n1'] },
+  )
+
+test('--id prints the request once, with its task and both nodes, and exits with 3 if no node has it', async () => {
+  await using api = await startWithHistory(
+    ({ filter }) => (filter.requestId === id ? { lines: [failed] } : { leftOut: 7 }),
+    [failed],
+  )
+  const run = (value: string) => meshctl(api.socketPath, ['tap', '--id', value])
+
+  const { out } = await succeeded(run(id))
+  assert.match(
+    out,
+    /^\S+ 502 .* reason="closed" task=web\.3 node=n9 via=n1 id=975098a3c316b602-1f\n$/,
+  )
+  const { code, err } = await run('975098a3c316b602-20')
+  assert.equal(code, 3)
+  assert.match(err, /up to 7 requests were left out.*request 975098a3c316b602-20 not found/s)
+  assert.match((await run('abc')).err, /invalid request id/)
+})
+
+const ago = (seconds: number): string => String(Math.round(Date.now() / 1000) - seconds)
+
+test('--since and --until reach the nodes as ages, and select among the samples in memory too', async () => {
+  const queries: HistoryQuery[] = []
+  const refused = { ...line, status: 404, notable: 'refused' } as const
+  const earlier = [
+    { ...refused, requestId: 'in', ageMs: 1_800_000 },
+    { ...refused, requestId: 'after', ageMs: 0 },
+  ]
+  await using api = await startWithHistory((query) => {
+    queries.push(query)
+    return { dropped: 5, gap: 'history-off' }
+  }, earlier)
+  const run = (since: number, until: number) =>
+    meshctl(api.socketPath, [
+      'tap',
+      '--since',
+      ago(since),
+      '--until',
+      ago(until),
+      '--format={{.RequestID}}',
+    ])
+
+  const { out, err } = await succeeded(run(7200, 600))
+  assert.equal(out, 'in\n')
+  assert.match(err, /node n1 are missing: .*--forget-requests.* 5 older requests matched/s)
+  assert.deepEqual(
+    queries.map((it) => [it.maxAgeMs, it.minAgeMs].map((ms) => Math.round(ms / 600_000))),
+    [[12, 1]],
+  )
+  assert.match((await run(600, 7200)).err, /the period is empty/)
+})
+
+test('a live tap begins with kept requests, which a restart of the ingress has not lost', async () => {
+  await using api = await startWithHistory(() => ({ lines: [failed] }))
+  assert.match((await tap(api)).out, / 502 .* task=web\.3 /)
 })

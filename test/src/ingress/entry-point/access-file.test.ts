@@ -72,6 +72,17 @@ test("writes the JSON format, with the client's certificate", async (t) => {
   assert.match(line, /"StartUTC":"\d{4}-\d\d-\d\dT[\d:]{8}\.\d{3}Z"/)
 })
 
+test('the JSON format has the id and the reason of an error page', async (t) => {
+  const edge = await startEdge(t, dynamicFile(), 'json')
+  using client = new TlsClient(addressOf(edge), 'open.test')
+  const { body } = await client.get('none.test', '/')
+  const [line = ''] = await accessLinesOf(edge, 1)
+  assert.partialDeepStrictEqual(JSON.parse(line), {
+    'request_X-Request-Id': /\(request (\S+)\)/.exec(body)?.[1] ?? assert.fail(body),
+    Reason: 'no route matches this request',
+  })
+})
+
 test("logs a trusted proxy's client, a client that has left, and any route as NAME@PROVIDER", async (t) => {
   const edge = await startEdge(t)
   const arrived = Promise.withResolvers<void>()

@@ -3,25 +3,30 @@ import { test } from 'node:test'
 import { EdgeRequest } from '#ingress/http/message/edge-request.ts'
 import { phases, type RequestTrace } from '#ingress/tap/request-trace.ts'
 import { Taps } from '#ingress/tap/taps.ts'
-import { mergeTapReports, type TapFilter } from '#wire/tap.ts'
+import { FakeClock } from '#test/support/fakes/fake-clock.ts'
+import { mergeTapReports, type HistoryRecord, type TapFilter } from '#wire/tap.ts'
 import { httpRoute } from '../router/edge-table.ts'
 
 function setUp() {
   const time = { ms: 0 }
-  const taps = new Taps({ nowMs: () => time.ms, formatRequestId: String })
+  const clock = new FakeClock()
+  const records: HistoryRecord[] = []
+  const write = (text: string) => void records.push(JSON.parse(text) as HistoryRecord)
+  const taps = new Taps({ nowMs: () => time.ms, formatRequestId: String }, { clock, write })
+  let requests = 0
   const poll = (filter: TapFilter = {}, tap = 'a', maxLines = 20) =>
     taps.poll({ tap, filter, maxLines })
   const serve = (url: string, status = 200, during?: (trace: RequestTrace) => unknown): void => {
     const [host = ''] = url.split('/')
     const head = new EdgeRequest()
     head.loadGet({ host, pathname: url.slice(host.length), search: '' } as URL)
-    const trace = taps.begin(1, '192.0.2.7', { call: null })
+    const trace = taps.begin(++requests, '192.0.2.7', { call: null })
     trace.setRequest(head, httpRoute(host, 'web'), host === 'quiet')
     during?.(trace)
     trace.respond(status)
     taps.end(trace, { serviceId: 'id', serviceName: 'web' }, true)
   }
-  return { time, poll, serve }
+  return { time, clock, records, poll, serve }
 }
 
 test('each filter selects its requests, and none reads a hidden value', () => {
@@ -123,4 +128,40 @@ test("a busy site's slow requests leave room for those of another site", () => {
 
   const hosts = mergeTapReports([poll()], 20).earlier.map(({ host }) => host)
   assert.deepEqual(hosts, ['busy', 'quieter', 'busy', 'busy', 'busy'])
+})
+
+test('the history gets the failed and the slow requests, as a tap shows them', () => {
+  const { time, records, poll, serve } = setUp()
+  serve('a/ok')
+  serve('a/refused', 404)
+  serve('a/failed?key=secret', 502)
+  serve('quiet/secret', 200, () => (time.ms += 500))
+  assert.deepEqual(
+    records.map(({ notable, path }) => `${notable} ${path}`),
+    ['failed /failed?key=', 'slow '],
+  )
+  assert.deepEqual(
+    poll({ requestId: '2' }).earlier.map(({ path }) => path),
+    ['/refused'],
+  )
+})
+
+test('a flood gets a bounded number of records, which count the rest, and costs no other site its own', () => {
+  const { clock, records, serve } = setUp()
+  for (let count = 0; count < 30_000; count++) serve(`flood${count % 3}/`, 503)
+  serve('shop/checkout', 502)
+  clock.advance(500)
+
+  assert.equal(records.length, 5004)
+  assert.equal(
+    records.reduce((sum, { leftOut }) => sum + 1 + (leftOut?.count ?? 0), 0),
+    30_001,
+  )
+  assert.deepEqual(
+    records
+      .slice(-4)
+      .map(({ requestId }) => requestId)
+      .sort(),
+    ['29998', '29999', '30000', '30001'],
+  )
 })

@@ -131,6 +131,14 @@ test("a recent challenge of CrowdSec's AppSec is a warning", () => {
   assert.equal(after(7_200_000), '')
 })
 
+test('a node that cannot keep its failed requests is a warning', () => {
+  const observations = { n1: { historyError: 'ENOSPC' } }
+  assert.match(
+    findingsOf({ observations }).join(),
+    /warning: .*failed and slow requests cannot be kept/,
+  )
+})
+
 test('an ingress without Nettle is a note, and no finding', () => {
   const processes = [{ name: 'ingress', replaced: [], lacksNettle: true }] as const
   const { Checks } = reportOf({ observations: { n2: { processes } } })
