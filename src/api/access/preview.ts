@@ -33,6 +33,7 @@ import { sendJson } from '../server/request-context.ts'
 import { draftRollback, viewOfDraft } from '../services/service-draft.ts'
 import { serviceSpecSchema } from '../services/service-schema.ts'
 import { engineSchema, withEngineListing } from './engine-listing.ts'
+import { findStrictSniRisks } from './strict-sni-risks.ts'
 import { findDataRisks } from '#model/access/data-risks.ts'
 
 const proposalSchema = z.strictObject({
@@ -111,11 +112,14 @@ export const previewAccess: ApiHandler<'POST /mesh/access/validate'> = async (co
     ),
   )
   const ofData = specs.flatMap((spec) => findDataRisks(view, spec))
-  const Risks = uniqueRisks([...risks, ...interim, ...ofData]).map(({ id, text, remedy }) => ({
-    ID: id,
-    Text: text,
-    ...(remedy && { Remedy: remedy }),
-  }))
+  const ofTls = findStrictSniRisks(view.catalog, current.edge, proposed.edge)
+  const Risks = uniqueRisks([...risks, ...interim, ...ofData, ...ofTls]).map(
+    ({ id, text, remedy }) => ({
+      ID: id,
+      Text: text,
+      ...(remedy && { Remedy: remedy }),
+    }),
+  )
 
   const refusalOf = proposal.ListsRoutes && proposed.edge ? traefikRefusalOf(proposed.edge) : null
   // A change also stands for the same way on the other built-in entry point; see `withoutRepeats`.

@@ -29,6 +29,7 @@ import { targetsOf } from '#node/routing/route-outages.ts'
 import type { BanQuery } from '#wire/crowdsec.ts'
 import { routeKey } from '#wire/ingress-series.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
+import { refusedHostsOf } from '#model/certificates/strict-hosts.ts'
 import { hasRole } from '../auth/authorize.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict } from '../server/api-error.ts'
@@ -41,6 +42,11 @@ import { renderRouter, ruleFilterFor } from './route-list.ts'
 const maxOtherRoutes = 50
 /** Stands for a value that the caller's role may not see. */
 const withheld = '(hidden from readers)'
+
+const refusedHandshake = {
+  Kind: 'close',
+  Reason: 'no certificate has this name, and sniStrict is set',
+} as const
 
 const questionSchema = z.strictObject({
   URL: z.string().max(8192),
@@ -88,8 +94,11 @@ export const explainRoute: ApiHandler<'GET /mesh/routes/explain'> = async (conte
   }
   const { Route, OtherRoutes, Upstream, TLS } = explanation
   const Certificate = TLS && certificateLookup(view, context.deps.clock.nowMs())(TLS.ServerName)
+  const winner = Route && routerOf(edge, Route)
+  const isRefused = TLS && winner && refusedHostsOf(catalog, edge, winner).includes(TLS.ServerName)
   sendJson(request, 200, {
     ...explanation,
+    ...(isRefused && { Outcome: refusedHandshake }),
     Node: nodeName(catalog, table.self),
     ...(Route && { Route: withRouter(Route) }),
     OtherRoutes: OtherRoutes.slice(0, maxOtherRoutes).map(withRouter),

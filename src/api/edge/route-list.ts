@@ -17,6 +17,7 @@ import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { findNameWarnings, isNamedByUrl } from '#model/edge/name-warnings.ts'
 import { httpEntryPoint, trustedRangesOf } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/read/traefik/labels.ts'
+import { refusedHostsOf } from '#model/certificates/strict-hosts.ts'
 import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { declaresRoutes, edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
@@ -100,10 +101,17 @@ function routeEntries(
   const listings = scope === null ? listingProblemsOf(view) : []
 
   return [
-    ...routers.map((linked) => () => ({
-      ...renderRouter(linked, targets, failures, showRule),
-      ...accessOfRouter(compiled, linked),
-    })),
+    ...routers.map((linked) => (): ApiRouter => {
+      const router = renderRouter(linked, targets, failures, showRule)
+      const refusals = refusedHostsOf(view.catalog, compiled, linked).map(
+        (host) => `sniStrict refuses every client of ${host}, which has no certificate`,
+      )
+      return {
+        ...router,
+        Problems: [...refusals, ...router.Problems],
+        ...accessOfRouter(compiled, linked),
+      }
+    }),
     ...owners.map(([owner, problems]) => (): ApiRouter => ({
       ...serviceFields(owner),
       Problems: problems.map(shorten),

@@ -176,10 +176,12 @@ const resultLines = (explanation: ApiRouteExplanation): string[] => [
   ...explanation.Conditions.map((condition) => conditionLines[condition]),
 ]
 
-function describeOutcome({ Outcome, Upstream }: ApiRouteExplanation): string {
+function describeOutcome({ Outcome, Upstream, Route }: ApiRouteExplanation): string {
   const receiver = `${Upstream?.ServiceName}${Upstream?.IsAsleep ? ' wakes, and' : ''}`
   const isPassedOn = Outcome.Kind === 'forward' || Outcome.Kind === 'relay'
-  if (isPassedOn && Upstream?.Tasks.length === 0 && !Upstream.IsAsleep) {
+  // As a last resort, the edge tries the tasks whose port is closed. The router does not count those.
+  const hasNoTask = Upstream?.Tasks.length === 0 || Route?.Router?.Tasks === 0
+  if (isPassedOn && Upstream && hasNoTask && !Upstream.IsAsleep) {
     return `the client gets an error, because no task of ${Upstream.ServiceName} is ready at that port`
   }
 

@@ -1,6 +1,7 @@
 // `meshctl edge import`.
 import { oneLine } from '#mesh/base/mesh-error.ts'
 import { directoryOf } from '#model/edge/acme-settings.ts'
+import { findDefaultRuleError } from '#model/edge/read/traefik/default-rule.ts'
 import { defaultsOf, formatEntryPort } from '#model/edge/settings.ts'
 import { ClientError } from '../../api-client/client-error.ts'
 import { FlagValues } from '../flags/flag-values.ts'
@@ -181,14 +182,14 @@ function printSettings(io: CliIo, name: string, plan: ImportPlan): void {
 
 function describe({ settings, containers, dynamicFiles, certificates }: ImportPlan): string[] {
   const stored = storedFormOf(settings)
-  const { Acme, Limits = {}, TraefikLabels = {} } = settings
+  const { Acme, DefaultRule, Limits = {}, TraefikLabels = {} } = settings
   const own = Object.keys(TraefikLabels).map((label) => label.split('.').slice(2, 4).join('.'))
 
   const rows = {
     constraint: settings.Constraints?.join(' && '),
     'services.exposed-by-default': settings.ExposedByDefault,
     'insecure-skip-verify': settings.InsecureSkipVerify,
-    'default-rule': settings.DefaultRule,
+    'default-rule': DefaultRule && findDefaultRuleError(DefaultRule) === null && DefaultRule,
     'rule-syntax': settings.RuleSyntax,
     'services.constraints': settings.ServiceConstraints,
     'services.network': settings.Network,

@@ -142,7 +142,8 @@ export function findCertificateReaders(
   storages: Iterable<string>,
 ): string[] {
   const mounts = info.Mounts.toSorted((a, b) => b.Destination.length - a.Destination.length)
-  return [...storages].flatMap((storage) => {
+  // Several resolvers may share a file.
+  return [...new Set(storages)].flatMap((storage) => {
     const path = posix.resolve(info.Config.WorkingDir || '/', storage)
     const mount = mounts.find(({ Destination }) => isWithin(Destination, path))
     if (mount === undefined) return []

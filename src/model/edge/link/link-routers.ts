@@ -337,7 +337,7 @@ function closeBesideInvalidRules(routers: LinkedRouter[]): LinkedRouter[] {
   return routers.map((linked) => {
     const cause = causes.get(scopeOf(linked))
     if (cause === undefined || linked.target.kind !== 'forward') return linked
-    const problem = `it is closed, because it could get the requests of router ${cause}, which restricts access and has an invalid rule`
+    const problem = `it could get the requests of router ${cause}, which restricts access and has an invalid rule`
     return closeRouter(linked, problem)
   })
 }

@@ -1,6 +1,8 @@
 // `meshctl route explain` against the API of a fake cluster.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { describeExplanation } from '#clients/api-client/explanation-text.ts'
+import type { ApiRouteExplanation } from '#model/responses/route-explanation.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { outputOf } from '#test/support/meshctl.ts'
@@ -146,4 +148,36 @@ test('route explain refuses a malformed request without quoting it, and a disabl
     assert.match(err, message)
     assert.doesNotMatch(err, /canary/)
   }
+})
+
+test('sniStrict for a self-signed site is a risk, and then shows in the list and the explanation', async () => {
+  await using api = await startApi()
+  await api.call('POST', '/mesh/edge', settings)
+  const strict = { Dynamic: { http, tls: { options: { default: { sniStrict: true } } } } }
+  const risks = async (): Promise<string> =>
+    JSON.stringify((await api.call('POST', '/mesh/access/validate', { Edge: strict })).json)
+  const routes = (): Promise<string> => outputOf(meshctl(api.socketPath, ['route', 'ls']))
+
+  assert.match(await risks(), /"route:a\.test:@file","Text":"sniStrict would close a\.test/)
+  await api.call('POST', '/mesh/edge', strict)
+  assert.doesNotMatch(await risks(), /sniStrict/)
+  assert.match(await routes(), /sniStrict refuses every client of a\.test/)
+  assert.match(await explain(api, 'a.test'), /Result: +the edge closes the connection: .*sniStrict/)
+
+  const { chainPem: ChainPem, keyPem: KeyPem } = testCertificate('Own CA', 'a.test')
+  await api.call('POST', '/mesh/certificates', { ChainPem, KeyPem })
+  assert.doesNotMatch(await routes(), /sniStrict/)
+  assert.match(await explain(api, 'a.test'), /gets the request/)
+})
+
+test('a task whose port is closed does not get the request', async () => {
+  await using api = await startApi()
+  await api.call('POST', '/mesh/edge', settings)
+  const served = JSON.parse(await explain(api, 'a.test', '--format', 'json')) as ApiRouteExplanation
+  const { Route = assert.fail(), Route: { Router = assert.fail() } = {} } = served
+
+  // The upstream still lists such a task, and the router does not count it.
+  const closed = { ...served, Route: { ...Route, Router: { ...Router, Tasks: 0 } } }
+  const request = { URL: 'https://a.test', Method: 'GET', Headers: [], Client: '192.0.2.1' }
+  assert.match(describeExplanation(request, closed)['Result']?.join() ?? '', /gets an error/)
 })

@@ -598,7 +598,7 @@ test('a default rule that the edge lacks is a risk only for a router that needs 
     machine.traefik.Args.push(`--providers.docker.defaultRule=Host(\`{{ ${action} }}.test\`)`)
     return machine.run(`${toEdge} --dry-run`)
   }
-  await succeeded(planWith('lower .Name'))
+  assert.doesNotMatch((await succeeded(planWith('lower .Name'))).out, /default-rule:/)
 
   machine.app.Labels = { 'traefik.http.services.app.loadbalancer.server.port': '80' }
   assert.match((await planWith('lower .Name')).err, /invalid default rule.*risk route:app/)

@@ -162,6 +162,9 @@ test('the default rule reads names and labels as in Traefik', () => {
   ])
   assert.deepEqual(ruleOf('Host(`{{ default "b" .Labels.no }}`)'), ['Host(`b`) 9'])
   assert.deepEqual(ruleOf('Host(`{{ default "b" .Labels.sub | normalize }}`)'), ['Host(`x-y`) 11'])
+  assert.deepEqual(ruleOf('Host(`{{ coalesce (index .Labels "no") .Labels.none .Name "b" }}`)'), [
+    'Host(`shop-web`) 16',
+  ])
   assert.deepEqual(ruleOf('Host(`b.test`)', site), ['Host(`a.test`) 14'])
   assert.equal(findDefaultRuleError('Host(`{{ index .Labels "sub" }}`)'), null)
   assert.match(findDefaultRuleError('Host(`{{ trimSuffix "/" .Name }}`)') ?? '', /trimSuffix/)

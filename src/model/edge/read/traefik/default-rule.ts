@@ -25,7 +25,11 @@ const trimPrefix = (prefix: unknown, text: unknown): string | null => {
 /** sprig's `default`. The fields of a rule have only texts, and a missing label is empty. */
 const withFallback = (fallback: unknown, value: unknown): unknown => value || fallback
 
+/** sprig's `coalesce`: the first value that is not empty. */
+const coalesce = (...values: unknown[]): unknown => values.find(Boolean) ?? ''
+
 const functions = {
+  coalesce: { call: coalesce },
   default: { arity: 2, call: withFallback },
   normalize: { arity: 1, call: normalize },
   trimPrefix: { arity: 2, call: trimPrefix },
