@@ -65,7 +65,8 @@ export function parseTapPeriod(query: URLSearchParams, nowMs: number): TapPeriod
     throw badRequest(`invalid ${name} ${quote(text)}`, 'it must be in Unix seconds')
   }
 
-  const [maxAgeMs, minAgeMs] = [ageOf('since'), ageOf('until')]
+  const maxAgeMs = ageOf('since')
+  const minAgeMs = ageOf('until')
   if ((minAgeMs ?? -Infinity) > (maxAgeMs ?? Infinity)) {
     throw badRequest('the period is empty', 'it ends before it begins', 'swap --since and --until')
   }

@@ -30,7 +30,7 @@ import {
 } from '#wire/ingress-message.ts'
 import { coalesce } from '../state/cluster-store.ts'
 import { AccessLogFile, accessLogPath, type AccessLogDeps } from './access-log-file.ts'
-import { RequestHistory, type RequestHistoryDeps } from './request-history.ts'
+import { TapHistory, type TapHistoryDeps } from './tap-history.ts'
 import { diffIngress } from './adoption.ts'
 import { ContainerResolvers } from './container-resolvers.ts'
 import type { DaemonDetours } from './daemon-detours.ts'
@@ -51,7 +51,7 @@ export interface IngressSupervisorOptions
   extends
     IngressSettings,
     Pick<AccessLogDeps, 'nodeHosts'>,
-    Pick<RequestHistoryDeps, 'slotOf'>,
+    Pick<TapHistoryDeps, 'slotOf'>,
     Omit<IngressLinkOptions, 'version'> {
   /** An ingress of any other version is replaced. Default: this build's version. */
   readonly version?: string
@@ -128,7 +128,7 @@ export class IngressSupervisor {
   /** The edge's access log file, which gets the lines of every ingress process. */
   readonly #accessLog: AccessLogFile
   /** The failed and slow requests of every ingress process. */
-  readonly history: RequestHistory
+  readonly history: TapHistory
   readonly #resolvers: ContainerResolvers
   readonly #peerListeners: ((node: NodeId, isReachable: boolean) => void)[] = []
   readonly #statusListeners: (() => void)[] = []
@@ -161,7 +161,7 @@ export class IngressSupervisor {
     }
     this.#log = options.log
     this.#accessLog = new AccessLogFile(accessLogPath(options.dataDir, process.env), options)
-    this.history = new RequestHistory(options)
+    this.history = new TapHistory(options)
     this.#drains = new IngressDrains(options)
     this.disruptions = new RecentDisruptions(options.clock)
     this.#resolvers = new ContainerResolvers(options.clock, () => this.#networks)

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
+import { ConnectionRoutes } from '#ingress/entry-point/connection-routes.ts'
 import { bindAddressesOf } from '#ingress/listener/bind-address.ts'
 import { currentAddresses } from '#ingress/listener/private-addresses.ts'
 import type { HttpRoute } from '#model/edge/route-model.ts'
@@ -9,7 +10,7 @@ import type { IngressOptions } from '#model/labels/ingress-options.ts'
 import type { RouteTable } from '#wire/tables/route-table.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { EntryFixture } from './entry-fixture.ts'
-import { entryTable, hostRoute } from './entry-table.ts'
+import { entryTable, hostRoute, tcpRoute } from './entry-table.ts'
 
 const privateHost = '127.0.0.1'
 
@@ -170,4 +171,33 @@ test('a private route that names its host comes first, and otherwise the priorit
   const socket = (await openShared(t, {}, { more }))()
   assert.equal(await statusOf(socket, 'wiki.test'), '200')
   assert.equal(await statusOf(socket, 'both.test'), '402')
+})
+
+test('a connection to a private entry point gets the public TLS routes and options, after its own', () => {
+  const onVpn = { entryPoints: ['vpn'] }
+  const privacy = { listen: ['wg0'], publicEntryPoint: 'main' }
+  const routes = new ConnectionRoutes(
+    {
+      entryPoints: [{ name: 'vpn', protocol: 'tcp', port: 443, privacy }],
+      tlsOptions: [{ name: 'modern', isTls13Only: true }],
+      http: [
+        { ...hostRoute('shop.test', 'task'), tlsOptions: 'modern' },
+        hostRoute('db.test', 'task'),
+        { ...hostRoute('wiki.test', 'task'), ...onVpn },
+      ],
+      tcp: [
+        tcpRoute('*', 'passthrough', 'public'),
+        { ...tcpRoute('db.test', 'terminate', 'own'), ...onVpn },
+      ],
+      udp: [],
+    },
+    'vpn',
+  )
+  const upstreams = ['shop.test', 'wiki.test', 'db.test', 'other.test'].map(
+    (serverName) =>
+      routes.matchTls({ serverName, protocols: [], clientHost: '10.8.0.2' })?.route.upstream,
+  )
+  assert.deepEqual(upstreams, [undefined, undefined, 'own', 'public'])
+  assert.equal(routes.requirements.ofHost('shop.test').isTls13Only, true)
+  assert.equal(routes.requirements.ofHost('wiki.test').isTls13Only, false)
 })

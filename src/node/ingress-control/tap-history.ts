@@ -29,8 +29,8 @@ import {
   sumLeftOut,
 } from './history-records.ts'
 
-/** What a `RequestHistory` needs of the daemon. */
-export interface RequestHistoryDeps extends DriverDeps {
+/** What a `TapHistory` needs of the daemon. */
+export interface TapHistoryDeps extends DriverDeps {
   readonly dataDir: string
   /** Returns the slot of a task, if it has one. */
   readonly slotOf?: ((task: string) => number | undefined) | undefined
@@ -55,8 +55,8 @@ const emptyReport = (gap: HistoryReport['gap']): HistoryReport => ({
  * The node's failed and slow requests, in a file of JSON lines that only the daemon's user can read. Memory
  * holds none of them: a query reads the file, whose size is bounded.
  */
-export class RequestHistory {
-  readonly #deps: RequestHistoryDeps
+export class TapHistory {
+  readonly #deps: TapHistoryDeps
   readonly #limits: typeof defaultLimits
   readonly #folder: string
   readonly #path: string
@@ -73,7 +73,7 @@ export class RequestHistory {
   #lost = { count: 0, atMs: 0 }
   #error: string | undefined
 
-  constructor(deps: RequestHistoryDeps, limits = defaultLimits) {
+  constructor(deps: TapHistoryDeps, limits = defaultLimits) {
     this.#deps = deps
     this.#limits = limits
     this.#folder = join(deps.dataDir, 'requests')

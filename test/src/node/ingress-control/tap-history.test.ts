@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { silentLog } from '#mesh/base/log.ts'
 import { fairLimitOf } from '#node/ingress-control/history-records.ts'
-import { RequestHistory } from '#node/ingress-control/request-history.ts'
+import { TapHistory } from '#node/ingress-control/tap-history.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import { sampleTapLine } from '#test/support/interface/tap-line.ts'
 import type { HistoryQuery, HistoryRecord, TapFilter } from '#wire/tap.ts'
@@ -34,7 +34,7 @@ function setUp(t: TestContext) {
       log: silentLog,
       slotOf: (task: string) => (task === 'third' ? 3 : undefined),
     }
-    const history = new RequestHistory(deps, limits)
+    const history = new TapHistory(deps, limits)
     history.setEnabled(true)
 
     const write = (...records: Partial<HistoryRecord>[]) => {
