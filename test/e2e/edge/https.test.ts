@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { testCertificate } from '#test/src/ingress/entry-point/test-certificate.ts'
@@ -123,6 +123,51 @@ test('tap shows the requests of every node, and names the middleware that refuse
     interrupt.abort()
   }
   await succeeded(tap)
+})
+
+test("the id of a worker's error page leads to its cause, also after its ingress was killed", async () => {
+  const labels = [
+    'enable=true',
+    'http.routers.idle.rule=Host(`idle.test`)',
+    'http.services.idle.loadbalancer.server.port=80',
+  ]
+  const flags = labels.map((label) => `--label=traefik.${label}`)
+  await ok(
+    manager,
+    'service',
+    'create',
+    '-d',
+    '--name=idle',
+    '--replicas=0',
+    ...flags,
+    'meshd/whoami',
+  )
+
+  let id = ''
+  await eventually(async () => {
+    const url = `http://${sameEngine.address}:${httpPort}/cart?token=secret`
+    const { stdout } = await runProgram('curl', [
+      '-sS',
+      '--noproxy',
+      '*',
+      '-H',
+      'Host: idle.test',
+      url,
+    ])
+    id = /^503 .*\(request (\S+)\)/.exec(stdout)?.[1] ?? assert.fail(stdout)
+  })
+  const dataDir = join(sameEngine.options.dir, 'data')
+  const file = join(dataDir, 'requests/history.jsonl')
+  await eventually(() => assert.ok(readFileSync(file, 'utf8').includes(id)))
+
+  process.kill(Number(readFileSync(join(dataDir, 'ingress.pid'), 'utf8')), 'SIGKILL')
+  assert.match(
+    await ok(manager, 'tap', '--id', id),
+    /503 .* GET idle\.test\/cart\?token= reason=".+" service=idle via=n3 id=/,
+  )
+
+  await ok(manager, 'edge', 'update', '--forget-requests')
+  await waitFor('the worker has deleted its history', () => !existsSync(file))
 })
 
 test('a rolling update fails no request over HTTPS/1.1 or HTTP/2', async () => {
