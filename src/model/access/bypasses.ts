@@ -11,7 +11,7 @@ import { missingIn } from './guard-strength.ts'
 import { GuardedWays } from './guarded-ways.ts'
 import { firstWarnings } from './risk.ts'
 import { describeGuards, isOpenToAnyone, withoutRepeats } from './way.ts'
-import type { AccessDestination, AccessWay } from './way.ts'
+import type { AccessDestination, AccessGuard, AccessWay } from './way.ts'
 
 /** The ways past a guard of one destination, in sentences for the operator. */
 export interface GuardBypass {
@@ -27,7 +27,7 @@ export interface GuardBypass {
 export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | null): GuardBypass[] {
   if (edge === null) return []
   const guarded = withoutRepeats(
-    ways.filter(({ guards }) => guards.length > 0),
+    withoutIdleLimits(ways).filter(({ guards }) => guards.length > 0),
     (way) => way,
   )
   const guardedWays = new GuardedWays(guarded)
@@ -58,6 +58,20 @@ export function findBypasses(ways: readonly AccessWay[], edge: CompiledEdge | nu
       what: `${describeBypassers(group)} can reach it through ${listOf(group.map(({ address }) => address))}, without ${guard}`,
       hint: `close this bypass, or if it is intended, set the label ${openLabelFor(destination, group)}`,
     })),
+  )
+}
+
+const isLimit = ({ check }: AccessGuard): boolean => check.kind === 'entry-point'
+
+/** Leaves out the private ways of the routers that are public too, as a router without `entrypoints` is. Their limit is meant to hide nothing. */
+function withoutIdleLimits(ways: readonly AccessWay[]): readonly AccessWay[] {
+  if (!ways.some(({ guards }) => guards.some(isLimit))) return ways
+  const publicWays = ways.filter(
+    ({ clients, guards }) => clients.kind === 'anyone' && !guards.some(isLimit),
+  )
+  const publicRouters = new Set(publicWays.map(({ route }) => route?.linked))
+  return ways.filter(
+    ({ guards, route }) => !guards.some(isLimit) || !publicRouters.has(route?.linked),
   )
 }
 

@@ -183,6 +183,24 @@ test("a private entry point admits the private ranges, its subnets, and its inte
   )
 })
 
+test('a router that is public too bypasses no limit, but a second way to a private site does', async () => {
+  await using api = await startEdge()
+  const both = '--label mesh.route.entrypoints=vpn,websecure'
+  await succeeded(run(api, `service create -d --name shop --route shop.test:80 ${both} x`))
+  assert.doesNotMatch((await run(api, 'access')).err, /bypass/)
+
+  await succeeded(
+    run(
+      api,
+      'service update -d --publish-add 8080:80 --accept guard:published-port/8080:wiki wiki',
+    ),
+  )
+  assert.match(
+    (await run(api, 'access')).err,
+    /wiki: anyone can reach it through port 8080, without the limit/,
+  )
+})
+
 test('an address that only says where to listen is no guard', async () => {
   await using api = await startEdge()
   await succeeded(
