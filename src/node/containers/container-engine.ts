@@ -110,6 +110,17 @@ export interface PushedImageSource {
   readonly registryAuth: string
   /** Why the daemon could not serve a blob, which the engine's error does not tell; or null. */
   readonly failure: () => string | null
+  /** Makes the registry speak TLS, and returns the CA that the engine must trust. */
+  readonly enableTls: () => RegistryCa
+}
+
+/** The CA of a registry's certificate. */
+export interface RegistryCa {
+  /** The registry's host and port. */
+  readonly registry: string
+  /** A name for the CA's file, without an extension. */
+  readonly name: string
+  readonly pem: string
 }
 
 /** What an engine reports about itself and its machine, for `node inspect` and the scheduler. */

@@ -153,6 +153,12 @@ export class DockerdSettingsReader {
     return this.#reading
   }
 
+  /** Returns the folder that dockerd sees as `/`. It may have its own mounts, as in a snap. */
+  async root(): Promise<string> {
+    await this.read()
+    return this.#process === null ? '/' : `/proc/${this.#process.pid}/root`
+  }
+
   async #read(): Promise<DockerdSettings | null> {
     const known = this.#process
     if (known !== null && (await startTimeOf(known.pid)) === known.startTime) return known.settings

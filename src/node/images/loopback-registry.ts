@@ -1,17 +1,22 @@
 import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { Socket } from 'node:net'
+import { createServer as createListener, type Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
+import { createSecureContext, TLSSocket, type SecureContext } from 'node:tls'
 import QuickLRU from 'quick-lru'
+import type { Clock } from '#mesh/base/clock.ts'
 import type { Disk } from '#mesh/base/disk.ts'
+import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { createRootCa, issueTlsCertificate } from '#mesh/identity/certificate-authority.ts'
+import { generateKeys } from '#mesh/identity/key-types.ts'
 import { repositoryOf } from '#model/formats/image-reference.ts'
 import { blobsOf, findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
 import type { ImageBlob, PushedImage } from '#model/images/image.ts'
-import type { PushedImageSource, PushedImages } from '../containers/container-engine.ts'
+import type { PushedImageSource, PushedImages, RegistryCa } from '../containers/container-engine.ts'
 import { engineFault } from '../containers/engine-fault.ts'
 import type { ClusterBlobs } from './cluster-blobs.ts'
 
@@ -20,6 +25,8 @@ interface LoopbackRegistryDeps {
   readonly catalog: () => CatalogReader
   readonly disk: Pick<Disk, 'read' | 'replace'>
   readonly log: Log
+  readonly clock: Clock
+  readonly self: NodeId
 }
 
 const host = '127.0.0.1'
@@ -48,7 +55,7 @@ interface Offer {
 
 /**
  * The registry from which this node's engine pulls pushed images: the pull half of the OCI
- * Distribution Specification 1.1. Engines accept plain HTTP on a loopback address without a setting.
+ * Distribution Specification 1.1. It speaks plain HTTP until an engine needs TLS.
  * It listens from the first pull on, and serves only the images that `locate` has returned.
  */
 export class LoopbackRegistry implements PushedImages, Disposable {
@@ -57,15 +64,17 @@ export class LoopbackRegistry implements PushedImages, Disposable {
   readonly #password = randomBytes(24).toString('base64url')
   readonly #offers = new QuickLRU<string, Offer>({ maxSize: 512 })
   readonly #server = createServer((req, res) => this.#serve(req, res))
+  readonly #listener = createListener({ noDelay: true }, (socket) => this.#admit(socket))
+  readonly #connections = new Set<Socket>()
   /** The connections that have not sent the password, oldest first. */
   readonly #anonymous = new Set<Socket>()
+  #tls: RegistryTls | null = null
   #port: Promise<number> | null = null
 
   constructor(deps: LoopbackRegistryDeps) {
     this.#deps = deps
-    this.#server.maxConnections = maxConnections
-    this.#server.on('connection', (socket) => this.#admit(socket))
-    this.#server.unref().on('error', () => {})
+    this.#listener.maxConnections = maxConnections
+    this.#listener.unref().on('error', () => {})
   }
 
   async locate(reference: string): Promise<PushedImageSource | null> {
@@ -84,11 +93,20 @@ export class LoopbackRegistry implements PushedImages, Disposable {
       local: `${serveraddress}/${pathOf(reference)}@${image.Digest}`,
       registryAuth: Buffer.from(login).toString('base64').replaceAll('+', '-').replaceAll('/', '_'),
       failure: () => offer.failure,
+      enableTls: () => this.#enableTls(serveraddress),
     }
   }
 
   [Symbol.dispose](): void {
-    this.#server.close().closeAllConnections()
+    this.#listener.close()
+    for (const socket of this.#connections) socket.destroy()
+  }
+
+  /** TLS stays on, because an engine that accepts plain HTTP tries TLS first, with any certificate. */
+  #enableTls(registry: string): RegistryCa {
+    const { self, clock } = this.#deps
+    this.#tls ??= createRegistryTls(self, clock.nowMs())
+    return { registry, name: `meshd-${self}`, pem: this.#tls.caPem }
   }
 
   async #listen(): Promise<number> {
@@ -99,7 +117,7 @@ export class LoopbackRegistry implements PushedImages, Disposable {
 
     for (const port of [...saved, ...range]) {
       try {
-        await once(this.#server.listen({ host, port }), 'listening')
+        await once(this.#listener.listen({ host, port }), 'listening')
       } catch {
         continue
       }
@@ -116,8 +134,16 @@ export class LoopbackRegistry implements PushedImages, Disposable {
   }
 
   /** Makes room for a new connection, so that no process without the password can exclude the engine. */
-  #admit(socket: Socket): void {
-    this.#anonymous.add(socket.once('close', () => this.#anonymous.delete(socket)))
+  #admit(accepted: Socket): void {
+    const secureContext = this.#tls?.context
+    const socket = secureContext
+      ? new TLSSocket(accepted, { isServer: true, secureContext })
+      : accepted
+    for (const sockets of [this.#connections, this.#anonymous]) {
+      sockets.add(socket.once('close', () => sockets.delete(socket)))
+    }
+    this.#server.emit('connection', socket)
+
     const [oldest] = this.#anonymous
     if (oldest !== undefined && this.#anonymous.size > maxAnonymous) {
       this.#anonymous.delete(oldest.destroy())
@@ -176,6 +202,28 @@ export class LoopbackRegistry implements PushedImages, Disposable {
     const expected = `Basic ${btoa(`${username}:${this.#password}`)}`
     return timingSafeEqual(hashOf(headers.authorization ?? ''), hashOf(expected))
   }
+}
+
+/** The registry's certificate, and the CA that has issued it. */
+interface RegistryTls {
+  readonly context: SecureContext
+  readonly caPem: string
+}
+
+/** Creates a CA for one certificate. No key leaves the process, and that of the CA is discarded. */
+function createRegistryTls(self: NodeId, nowMs: number): RegistryTls {
+  const ca = createRootCa(self, nowMs, 'meshd pushed images', 'P-384')
+  const { privateKey, publicKey } = generateKeys('P-384')
+  const subject = {
+    clusterId: self,
+    commonName: host,
+    publicKey: publicKey.export({ type: 'spki', format: 'der' }),
+    hosts: [host],
+    notAfterMs: Infinity,
+  }
+  const cert = issueTlsCertificate(ca, subject, nowMs)
+  const key = privateKey.export({ type: 'pkcs8', format: 'pem' })
+  return { context: createSecureContext({ cert, key }), caPem: ca.caCertificatePem }
 }
 
 const hashOf = (text: string): Buffer => createHash('sha256').update(text).digest()

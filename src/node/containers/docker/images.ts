@@ -6,8 +6,10 @@ import { isWhoami, whoamiImage } from '#model/process-runtime.ts'
 import { isImmutableImage } from '#model/formats/image-reference.ts'
 import { withDefaultTag } from '#model/task-spec.ts'
 import type { CreateObserver, PushedImages } from '../container-engine.ts'
+import type { DockerdSettingsReader } from '../dockerd-settings.ts'
 import { type DockerCalls, readJsonLines } from './calls.ts'
 import { engineFault, isUnreachable } from '../engine-fault.ts'
+import { trustLoopback } from './loopback-trust.ts'
 import { PullProgress } from './pull-progress.ts'
 import { buildWhoamiImage, isWhoamiCurrent } from '../whoami/whoami-image.ts'
 
@@ -36,6 +38,8 @@ export interface ImagePullOptions {
   readonly image: string
   readonly registryAuth: string | null
   readonly prefersLocalImage?: boolean
+  /** Runs before each pull, and can fail it. */
+  readonly beforePull?: () => Promise<void>
 }
 
 /** Records which images meshd pulled, so that it can remove them later. */
@@ -54,6 +58,7 @@ export interface DockerImagesDeps extends DriverDeps {
   /** Records the images that are pulled. Without it, no pulled image is ever removed. */
   readonly pulls?: PullTracker | undefined
   readonly pushed?: PushedImages | undefined
+  readonly dockerd?: Pick<DockerdSettingsReader, 'root'> | undefined
 }
 
 /** A pull or a build in progress, shared by all tasks that wait for it. */
@@ -101,8 +106,9 @@ export class DockerImages {
     const { local, registryAuth } = pushed
     const onProgress = (text: string): void =>
       observer.onProgress(text.replace(local, image.replace(/@.*/, '')))
+    const beforePull = () => trustLoopback(pushed, this.#calls, this.#deps.dockerd)
     try {
-      await this.#ensure({ image: local, registryAuth }, { signal: observer.signal, onProgress })
+      await this.#ensure({ image: local, registryAuth, beforePull }, { signal: observer.signal, onProgress })
       return local
     } catch (error) {
       if (isUnreachable(error) || observer.signal.aborted) throw error
@@ -216,11 +222,12 @@ export class DockerImages {
     return this.#transfer(whoamiImage, request, { ...observer, onProgress }, withoutLocalImage)
   }
 
-  #pull(
-    { image, registryAuth }: ImagePullOptions,
+  async #pull(
+    { image, registryAuth, beforePull }: ImagePullOptions,
     observer: TransferObserver,
     timeouts: StallTimeouts,
   ): Promise<void> {
+    await beforePull?.()
     this.#deps.log.info({ image }, 'pulling image')
     const auth = registryAuth === null ? {} : { authconfig: { base64: registryAuth } }
     const request = (abortSignal: AbortSignal) =>

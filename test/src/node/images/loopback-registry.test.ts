@@ -1,10 +1,13 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { rmSync, writeFileSync } from 'node:fs'
+import { get as getHttps } from 'node:https'
 import { connect } from 'node:net'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { zstdCompressSync } from 'node:zlib'
+import { nodeId } from '#mesh/base/ids.ts'
 import { silentLog as log } from '#mesh/base/log.ts'
 import { FsDisk } from '#mesh/storage/fs-disk.ts'
 import { project } from '#model/kinds.ts'
@@ -12,6 +15,7 @@ import type { PushedImageSource } from '#node/containers/container-engine.ts'
 import { blobServices } from '#node/images/blob-peers.ts'
 import { blobName } from '#node/images/blob-store.ts'
 import { LoopbackRegistry } from '#node/images/loopback-registry.ts'
+import { systemClock } from '#platform/runtime/system-clock.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { startImageCluster, type ImageCluster } from '#test/support/images/image-cluster.ts'
 import { blobOf, pushTestImage, testImage } from '#test/support/images/test-image.ts'
@@ -29,7 +33,9 @@ async function startWorker(cluster: ImageCluster) {
   const managers = cluster.nodes.slice(0, 3)
   for (const manager of managers) await manager.pass()
   const catalog = () => cluster.mesh.view().catalog
-  const deps = { blobs: cluster.nodes[3].blobs, catalog, disk: new FsDisk(cluster.root), log }
+  const disk = new FsDisk(cluster.root)
+  const self = nodeId('w'.repeat(25))
+  const deps = { blobs: cluster.nodes[3].blobs, catalog, disk, log, clock: systemClock, self }
   const registry = cluster.use(new LoopbackRegistry(deps))
   const source = await registry.locate('Reg.test:5000/team/app')
   assert.ok(source)
@@ -63,6 +69,19 @@ test('an engine gets the manifest and the blobs of a located image, with the pas
   )
   assert.equal(await registry.locate('nginx'), null)
   assert.deepEqual(cluster.nodes[3].files(), [])
+})
+
+test('with TLS, the registry has a certificate of the CA that it returns, and survives a plain request', async () => {
+  await using cluster = await startImageCluster()
+  const { source } = await startWorker(cluster)
+  const { registry, pem } = source.enableTls()
+  assert.equal(source.enableTls().pem, pem)
+  await assert.rejects(get(source, layerPath))
+
+  const { username, password } = JSON.parse(Buffer.from(source.registryAuth, 'base64url').toString())
+  const options = { ca: pem, auth: `${username}:${password}`, agent: false }
+  const [response] = await once(getHttps(`https://${registry}/v2/app/${layerPath}`, options), 'response')
+  assert.equal(await text(response), 'own')
 })
 
 test('connections without the password do not keep the engine out', async () => {
