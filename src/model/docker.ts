@@ -432,6 +432,8 @@ export interface Service {
   readonly KeptPaths?: readonly KeptPath[]
   /** Extension: a task has proved that the service is no script; see `default-restart.ts`. It outlasts updates. */
   readonly IsLongRunning?: true
+  /** Extension: a task has both listened on a port and run for a minute. It outlasts updates too. */
+  readonly IsServer?: true
   readonly Endpoint: {
     readonly Spec?: EndpointSpec
     /** The effective ports, with dynamic published ports allocated. */

@@ -204,6 +204,7 @@ function draft(
     ...(current === null ? {} : { PreviousSpec: keptTarget ?? current.Spec }),
     ...(KeptPaths.length > 0 && { KeptPaths }),
     ...(current?.IsLongRunning && { IsLongRunning: true }),
+    ...(current?.IsServer && { IsServer: true }),
     Endpoint: {
       Spec: endpoint,
       ...(ports.length === 0 ? {} : { Ports: ports }),

@@ -1,5 +1,6 @@
 // The rules for services: whether the tasks that should run do.
 import { asData, quote, withRemedy } from '#mesh/base/mesh-error.ts'
+import { hasDefaultRestart } from '#model/default-restart.ts'
 import { findAmbiguousNames } from '#model/diagnosis/ambiguous-names.ts'
 import { edgeSettingsOf, usedRoutePorts } from '#model/cluster/edge.ts'
 import { nodesOfServices, unservedOf, type Examination } from '#model/diagnosis/observations.ts'
@@ -266,6 +267,7 @@ interface SlotFailure {
   readonly error: string
   /** The task that has the error, or its successor if the history no longer has that task. */
   readonly task: TaskView
+  readonly hint?: string
 }
 
 const isSteady = ({ state, body }: TaskView): boolean => state === 'running' && !body.Restarts
@@ -304,6 +306,7 @@ function failing(
     what: `service ${name} ${failure.title}`,
     why: detailOfError(failure.error, listTasks(name)),
     hint:
+      failure.hint ??
       adviseOnTakenPort(context.view, failure) ??
       `see ${listTasks(name)} and \`meshctl service logs ${name}\``,
   }
@@ -444,13 +447,25 @@ function healthOfSlot(
   if (newest.hasEnded && decideRestart(history, service, nowMs).kind === 'never') {
     const error = newest.body.Status.Err ?? ''
     const title = 'has a failed task that is not restarted'
-    return newest.state === 'complete' ? 'healthy' : { title, error, task: newest }
+    return newest.state === 'complete'
+      ? healthOfCompleted(view, service, newest)
+      : { title, error, task: newest }
   }
 
   // The history may be shorter than the count that the orchestrator keeps.
   const crashes = latestCrashes(newest.hasEnded ? history : history.slice(1), service)
   const hasLooped = Math.max(crashes.length, newest.body.Restarts ?? 0) >= minFailures
   return hasLooped ? healthAfterCrashes(newest, crashes, nowMs) : healthOfStart(view, newest, nowMs)
+}
+
+/** Judges a task that has exited with 0 for good. That is no fault, unless a default policy leaves a server down. */
+function healthOfCompleted(view: ClusterView, { body }: ServiceView, task: TaskView): SlotHealth {
+  // A task that ended under a leader of 1.4 has left no mark.
+  const hasListened = Boolean(taskRecordOf(view.observed, task)?.listeningPorts)
+  const isServer = body.IsServer === true || (hasListened && runTimeMs(task) >= minStableRunMs)
+  if (!isServer || !hasDefaultRestart(body.Spec)) return 'healthy'
+  const hint = 'add `restart: always` to the service in its file, and deploy it'
+  return { title: 'is a server that has exited, and is not restarted', error: '', task, hint }
 }
 
 /** Returns the unbroken series of crashes with which `ended`, newest first, begins. */

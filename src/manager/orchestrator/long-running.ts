@@ -1,21 +1,27 @@
 // Finds out that a service without `restart` is no script; see `model/default-restart.ts`.
-import { mayBeScript } from '#model/default-restart.ts'
+import { hasDefaultRestart } from '#model/default-restart.ts'
 import { hasProcess } from '#model/observed.ts'
 import { runningAtMs, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
 import { minStableRunMs } from './restart.ts'
 
 /**
- * Sets `Service.IsLongRunning` once a task has listened on a port, or has run for a minute. The mark is
- * in the service, so that it outlasts the task, its record and this leader.
+ * Sets `Service.IsLongRunning` once a task has listened on a port, or has run for a minute, and
+ * `Service.IsServer` once it has done both. The marks are in the service, so that they outlast the task,
+ * its record and this leader.
  */
 export function markLongRunning(changeSet: ChangeSet): void {
   for (const service of changeSet.services()) {
-    if (!mayBeScript(service.body)) continue
+    const { body } = service
+    if (body.IsServer || !hasDefaultRestart(body.Spec)) continue
 
     const tasks = changeSet.tasksOf(service.id)
-    if (tasks.some((task) => hasListened(changeSet, task) || hasRunLong(changeSet, task))) {
-      changeSet.replaceService(service, { ...service.body, IsLongRunning: true })
+    const listening = tasks.filter((task) => hasListened(changeSet, task))
+    const isLong = (task: TaskView): boolean => hasRunLong(changeSet, task)
+    if (listening.some(isLong)) {
+      changeSet.replaceService(service, { ...body, IsLongRunning: true, IsServer: true })
+    } else if (!body.IsLongRunning && (listening.length > 0 || tasks.some(isLong))) {
+      changeSet.replaceService(service, { ...body, IsLongRunning: true })
     }
   }
 }

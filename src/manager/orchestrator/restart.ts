@@ -1,7 +1,7 @@
 // Restart policy, back-off and delayed starts, like SwarmKit's restart supervisor.
 import { backoffMs } from '#mesh/base/backoff.ts'
 import { isInFuture } from '#mesh/base/clock.ts'
-import { mayBeScript } from '#model/default-restart.ts'
+import { mayBeScript, restartsAsServer } from '#model/default-restart.ts'
 import type { ServiceView } from '#model/service.ts'
 import {
   endedAtMs,
@@ -68,7 +68,8 @@ export function decideRestart(
 
   const { condition, delayMs, isDefaultDelay } = service.template.restart
   if (condition === 'none') return { kind: 'never' }
-  if (condition === 'on-failure' && last.state === 'complete') return { kind: 'never' }
+  const endsWithZero = condition === 'on-failure' && !restartsAsServer(service.body)
+  if (endsWithZero && last.state === 'complete') return { kind: 'never' }
   if (mayBeScript(service.body) && mayHaveRun(last)) return { kind: 'never' }
   if (hasExhaustedAttempts(last, earlier, service)) return { kind: 'never' }
 

@@ -1,4 +1,5 @@
 // Derives the progress of an update in one slot from its tasks alone, so any leader can continue.
+import { restartsAsServer } from '#model/default-restart.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { defaultUpdateDeadlineMs } from '#model/labels/service-labels.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -153,6 +154,7 @@ const isMeantToComplete = (
   { template, rollout, ports, body }: ServiceView,
 ): boolean =>
   task.state === 'complete' &&
+  !restartsAsServer(body) &&
   (body.Deploy
     ? template.restart.condition !== 'any'
     : template.restart.condition === 'on-failure') &&

@@ -1,7 +1,7 @@
 // The restart policy of a service whose files name none. Compose never restarts such a container, and
 // Swarm always does. A stack does so only for a server; `model/default-restart.ts` has the policy of the others.
 import { declaresRoutes } from '#model/cluster/edge.ts'
-import { defaultRestartLabel, hasDefaultRestart } from '#model/default-restart.ts'
+import { defaultRestartLabel, hasDefaultRestart, restartsServers } from '#model/default-restart.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { StackService } from './stack.ts'
@@ -28,10 +28,21 @@ export function withDefaultRestart(service: StackService, current?: ServiceSpec)
 
   const { spec } = service
   const TaskTemplate = { ...spec.TaskTemplate, RestartPolicy: { Condition: 'on-failure' as const } }
-  const restartsAnyCrash = current !== undefined && isOnFailure && !hasDefaultRestart(current)
-  const mayStayDown = mayComplete(service) && !restartsAnyCrash
-  const label = mayStayDown && { Labels: { ...spec.Labels, [defaultRestartLabel]: 'true' } }
+  const value = labelValueOf(service, isOnFailure ? current : undefined)
+  const label = value !== undefined && { Labels: { ...spec.Labels, [defaultRestartLabel]: value } }
   return { ...service, spec: { ...spec, ...label, TaskTemplate } }
+}
+
+/**
+ * Returns the value of `defaultRestartLabel`, or undefined for a plain `on-failure`.
+ *
+ * @param current - The deployed spec, if that has `on-failure`.
+ */
+function labelValueOf(service: StackService, current?: ServiceSpec): string | undefined {
+  if (current === undefined) return restartsServers
+  const value = current.Labels?.[defaultRestartLabel]
+  // Without the label, a server that gets a port would stay down after an exit with 0.
+  return value === restartsServers || mayComplete(service) ? value : undefined
 }
 
 /** Returns the note about the new services that may end for good, or null. */
@@ -42,5 +53,5 @@ export function describeDefaultRestart(
     .filter(({ action, spec }) => action === 'create' && hasDefaultRestart(spec))
     .map(({ spec }) => spec.Name)
   if (names.length === 0) return null
-  return `not restarted after an exit with 0 or an early failure, unless you add \`restart: always\`: ${names.join(', ')}`
+  return `not restarted after an exit with 0 or an early failure, unless it proves to be a server or you add \`restart: always\`: ${names.join(', ')}`
 }

@@ -6,7 +6,7 @@ import { describeAnonymous } from '#clients/compose/stack/deploy-notes.ts'
 import { describePlan, planDeployment, type DeployedService } from '#clients/compose/stack/plan.ts'
 import { Diagnostics } from '#clients/compose/syntax/diagnostics.ts'
 import { dependsOnLabel, stopGroups } from '#model/dependencies.ts'
-import { hasDefaultRestart } from '#model/default-restart.ts'
+import { defaultRestartLabel, hasDefaultRestart } from '#model/default-restart.ts'
 import { describeSpecChange } from '#model/spec-changes.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { load, specOf, stackOf, withService, type CaseOptions } from './fixture.ts'
@@ -60,7 +60,15 @@ test('only a service that may be a script waits with its restarts, and one that 
   assert.ok(script.every(({ Spec }) => hasDefaultRestart(Spec)))
   const ending = '~ RestartPolicy.Condition: (default) → on-failure'
   assert.deepEqual(changesOf('user: a\nrestart: on-failure', script), [ending])
-  assert.ok(changesOf('ports: [80:80]', script)?.includes(ending))
+  assert.equal(changesOf('ports: [80:80]', script)?.includes(ending), false)
+
+  // The meshctl of 1.4 has given the label another value.
+  const earlier = script.map((it) => ({
+    ...it,
+    Spec: { ...it.Spec, Labels: { ...it.Spec.Labels, [defaultRestartLabel]: 'true' } },
+  }))
+  assert.equal(plan(withService('user: a'), earlier).services[0]?.action, 'keep')
+  assert.ok(changesOf('ports: [80:80]', earlier)?.includes(ending))
 
   // The meshctl of 1.3 has made this spec of a file without `restart`.
   const existing = deployed(withService('user: a\nrestart: on-failure'))

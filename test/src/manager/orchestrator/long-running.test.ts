@@ -1,15 +1,17 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { failingTaskIds } from '#manager/health/service-rules.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
-import { defaultRestartLabel } from '#model/default-restart.ts'
+import { defaultRestartLabel, restartsServers } from '#model/default-restart.ts'
+import { servicesOf } from '#model/service.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
 
 /** A service without `restart` whose task has just started on n1. */
-function withScript(): FakeCluster {
+function withScript(label = restartsServers): FakeCluster {
   const cluster = new FakeCluster()
   cluster.addNode('n1')
   cluster.addService('import', {
-    Labels: { [defaultRestartLabel]: 'true' },
+    Labels: { [defaultRestartLabel]: label },
     TaskTemplate: { ContainerSpec: { Image: 'v1' }, RestartPolicy: { Condition: 'on-failure' } },
   })
   cluster.converge()
@@ -95,4 +97,48 @@ test('a worker that has run for a minute leaves a lost node', () => {
   cluster.converge()
   wait(cluster, 60_000)
   assert.notEqual(taskOf(cluster).node, node)
+})
+
+/** Lets the running task exit with 0, and returns whether another runs after the restart delay. */
+function returnsAfterZero(cluster: FakeCluster): boolean {
+  cluster.report(taskOf(cluster), 'complete')
+  cluster.converge()
+  wait(cluster, 20_000)
+  return cluster.running.length > 0
+}
+
+function listenFor(cluster: FakeCluster, ms: number): FakeCluster {
+  cluster.patchRecord(taskOf(cluster), { listeningPorts: '6379' })
+  cluster.pass()
+  wait(cluster, ms)
+  return cluster
+}
+
+const isReported = ({ view, nowMs }: FakeCluster): boolean =>
+  servicesOf(view.catalog).some((service) => failingTaskIds(view, service, nowMs).length > 0)
+
+test('a service that has listened and has run for a minute returns after an exit with 0, also in later versions', () => {
+  const cluster = listenFor(withScript(), 60_000)
+  assert.ok(returnsAfterZero(cluster))
+
+  cluster.setImage('import', 'v2')
+  cluster.converge()
+  wait(cluster, 6000)
+  assert.ok(returnsAfterZero(cluster))
+})
+
+test('a script that has only listened, or has only run for a minute, ends with 0 and is not reported', () => {
+  const long = withScript()
+  wait(long, 600_000)
+  for (const cluster of [listenFor(withScript(), 59_000), long]) {
+    assert.equal(returnsAfterZero(cluster), false)
+    assert.equal(isReported(cluster), false)
+  }
+})
+
+test('a server from 1.4 keeps its policy, and is reported when it has ended', () => {
+  const cluster = listenFor(withScript('true'), 60_000)
+  assert.equal(isReported(cluster), false)
+  assert.equal(returnsAfterZero(cluster), false)
+  assert.ok(isReported(cluster))
 })
