@@ -55,6 +55,7 @@ const service = z.object({
   canary: z.object({ percent: z.number(), tasks: z.array(z.string()) }).exactOptional(),
   withdrawnTask: z.string().exactOptional(),
   sleepsAfterMs: z.number().exactOptional(),
+  restart: z.object({ generation: z.int().min(0) }).exactOptional(),
 })
 
 const grant = z.object({
@@ -85,6 +86,7 @@ export const networkTableSchema: z.ZodType<NetworkTable> = z.object({
   self: node,
   signature: z.string().exactOptional(),
   nameServers: z.array(z.string()).exactOptional(),
+  waitingVips: validItems(z.ipv4()).exactOptional(),
   edgeAddresses: validItems(z.ipv4()).exactOptional(),
   edgeNames: validItems(
     z.object({ network: z.string(), names: z.array(z.string()) }),

@@ -370,7 +370,8 @@ function indexNames(network: OverlayNetwork, edgeNames: readonly string[]): Map<
 
   const byService = Map.groupBy(listed, ({ serviceId }) => serviceId)
   const services = network.services.filter(hasNames)
-  for (const { id, name, aliases, vip, siteNodes, sleepsAfterMs } of services) {
+  for (const { id, name, aliases, vip, siteNodes, sleepsAfterMs, restart } of services) {
+    const isAwaited = sleepsAfterMs !== undefined || restart !== undefined
     const tasks = byService.get(id) ?? []
     const up = tasks.filter(isUp)
     // Clients balance over the records of `dnsrr`, so they get the tasks that a virtual IP would use.
@@ -380,7 +381,7 @@ function indexNames(network: OverlayNetwork, edgeNames: readonly string[]): Map<
     for (const each of [name, ...aliases]) {
       add(`tasks.${each}`, addressesOf(tasks), taskTtlSeconds)
       if (vip === undefined) add(each, balanced, taskTtlSeconds).dnsrrServices.add(id)
-      else add(each, up.length > 0 || sleepsAfterMs !== undefined ? [vip] : [], vipTtlSeconds)
+      else add(each, up.length > 0 || isAwaited ? [vip] : [], vipTtlSeconds)
     }
   }
 

@@ -27,6 +27,7 @@ import {
   setContainerMac,
   writeWord,
 } from './packet.ts'
+import { WaitingSyns } from './waiting-syns.ts'
 
 /** The counters of one network in one worker. */
 export class NetworkStats {
@@ -88,11 +89,19 @@ export class Forwarder {
   addresses: AddressMap
   readonly #deps: ForwarderDeps
   readonly #controlTokens = new TokenBucket(controlRate.burst, controlRate.perSecond)
+  readonly #waiting = new WaitingSyns()
 
   constructor(networkId: string, addresses: AddressMap, deps: ForwarderDeps) {
     this.tag = networkTag(networkId)
     this.addresses = addresses
     this.#deps = deps
+  }
+
+  /** Sets the virtual IPs whose SYNs wait, and hands the kept SYNs of all others to the host. */
+  setWaitingVips(vips: ReadonlySet<number>): void {
+    for (const frame of this.#waiting.release(vips)) {
+      if (!this.#deps.writeToTap(frame, 0, frame.length)) this.stats.drop('no-device')
+    }
   }
 
   /** Handles a frame from the TAP, which is the first `length` bytes. It may change them. */
@@ -181,7 +190,7 @@ export class Forwarder {
       ? addressOfMac(bytes, field.destinationMac, addresses.gateway)
       : destination
     const target = addresses.ownerOf(nextHop)
-    if (target === null) return isForRouter ? 'no-route' : this.#wake(nextHop)
+    if (target === null) return isForRouter ? 'no-route' : this.#wait(bytes, nextHop)
     if (target.isDown) {
       const error = !isForRouter && this.#takeToken() ? hostUnreachableFor(bytes) : null
       if (error !== null) this.#deps.writeToTap(error, 0, error.length)
@@ -210,12 +219,15 @@ export class Forwarder {
   }
 
   /**
-   * Wakes the sleeping service that has this virtual IP, or returns `no-route` if there is none.
-   * The packet is dropped in any case. The client repeats its SYN.
+   * Handles a packet for an address that no node owns. It keeps a local container's SYN for a waiting
+   * virtual IP, and wakes a sleeping service. Returns `no-route` if it does neither.
    */
-  #wake(address: number): DropReason | null {
-    const serviceId = this.addresses.sleepers.get(address)
-    if (serviceId === undefined) return 'no-route'
+  #wait(bytes: Uint8Array, address: number): DropReason | null {
+    const { addresses } = this
+    const isFromLocal = addresses.ownerOf(read32(bytes, field.source))?.isLocal === true
+    const isKept = isFromLocal && addresses.isInSubnet(address) && this.#waiting.keep(bytes)
+    const serviceId = addresses.sleepers.get(address)
+    if (serviceId === undefined) return isKept ? null : 'no-route'
     this.#deps.onWake?.(serviceId)
     return null
   }
@@ -237,6 +249,8 @@ export class Forwarder {
     const at = field.destinationMac
     // Otherwise the bridge has flooded the frame, and the container has received it too.
     if (!isContainerMac(bytes, at) && !hasBytes(bytes, at, mac.remote)) return null
+    // The TAP device has hairpin mode, so a frame that was returned before could circle.
+    if (hasBytes(bytes, field.sourceMac, mac.remote)) return 'no-route'
     // The host would route the frame back here, unless its own entry is corrected first.
     if (hasBytes(bytes, field.sourceMac, mac.bridge)) {
       if (!this.#takeToken()) return 'no-route'

@@ -11,6 +11,7 @@ import { laneTickMs, type Lane, type LaneChannel } from './lane.ts'
 import { field, hasBytes, read32 } from './packet.ts'
 import { PeerLanes, type PeerLanesDeps } from './peer-lanes.ts'
 import { TapAttachment } from './tap-attachment.ts'
+import { parseVips } from './waiting-syns.ts'
 
 export interface OverlayDeps extends Omit<PeerLanesDeps, 'onPacket' | 'onUnsent'> {
   readonly loop: Loop
@@ -55,7 +56,7 @@ export class Overlay {
     }
   }
 
-  setNetworks({ self, networks }: NetworkTable): void {
+  setNetworks({ self, networks, waitingVips }: NetworkTable): void {
     const wanted = new Set(networks.map(({ id }) => id))
     for (const [id, { tap }] of this.#networks) {
       if (wanted.has(id)) continue
@@ -74,6 +75,8 @@ export class Overlay {
     }
     const forwarders = [...this.#networks.values()].map(({ forwarder }) => forwarder)
     this.#forwarders = Map.groupBy(forwarders, ({ tag }) => hashTag(tag, 0))
+    const vips = parseVips(waitingVips)
+    for (const forwarder of forwarders) forwarder.setWaitingVips(vips)
 
     if (networks.length === 0) return this.#closeLanes()
     // After a long iteration data may still be unread, so the check runs after the pending reads.

@@ -1,7 +1,5 @@
-import type { UpstreamReadiness } from '#wire/tables/route-table.ts'
+import { waitPeriodMs, type UpstreamReadiness } from '#wire/tables/route-table.ts'
 
-/** How long after the start of an outage, or of a new task, clients wait for a task. */
-export const waitPeriodMs = 30_000
 /** Longest wait of one client, however many new tasks begin a new period. */
 export const maxWaitMs = 60_000
 /** The wait of a client for which no period applies. It covers the delay of a route table. */

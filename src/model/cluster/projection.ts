@@ -281,6 +281,7 @@ export function reduceTask(
     Generation,
     Status,
     ...(task.IsLost && { IsLost: true }),
+    ...(task.RunningAt !== undefined && { RunningAt: task.RunningAt }),
     ...(task.QuickExits !== undefined && { QuickExits: task.QuickExits }),
     ...(task.KeptVolumes && { KeptVolumes: task.KeptVolumes }),
     ...(task.Canary !== undefined && { Canary: task.Canary }),

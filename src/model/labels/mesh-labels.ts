@@ -48,6 +48,8 @@ export interface MeshLabels {
   readonly isStopped: boolean
   /** `mesh.discovery=started`: DNS lists a task before its first health check passes. */
   readonly listsUnhealthyTasks: boolean
+  /** `mesh.wait`: calls to its virtual IP wait through a restart. */
+  readonly callersWait: boolean
   /** `mesh.prefer=local`: a node sends traffic to its own ready tasks, if it has any. */
   readonly prefersLocal: boolean
   /** The NAME of `mesh.prefer=node.labels.NAME`: a node prefers the tasks of its own site. */
@@ -110,6 +112,7 @@ export function parseMeshLabels(labels: LabelValues): MeshLabels {
     jobTimeoutMs: readLabel(labels, jobTimeoutLabel) || null,
     isStopped: isStopped(labels),
     listsUnhealthyTasks: readLabel(labels, 'mesh.discovery') === 'started',
+    callersWait: readLabel(labels, 'mesh.wait') !== false,
     prefersLocal: prefer === 'local',
     siteLabel: typeof prefer === 'string' ? null : prefer.nodeLabel,
     maxRequests: readLabel(labels, 'mesh.max-requests'),

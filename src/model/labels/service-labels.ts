@@ -50,6 +50,7 @@ interface ServiceLabelValues {
   readonly 'mesh.job.timeout': number
   readonly 'mesh.reschedule': number
   readonly 'mesh.discovery': 'healthy' | 'started'
+  readonly 'mesh.wait': boolean
   readonly 'mesh.callers': readonly CallerName[]
   readonly 'mesh.http': readonly number[]
   readonly 'mesh.max-requests': number
@@ -97,6 +98,12 @@ export const serviceLabels: LabelRows<ServiceLabelValues> = {
     description:
       'With started, DNS also returns tasks that are not yet healthy for tasks.NAME and for task names. Use it if tasks must find each other to become healthy. Default: healthy.',
     ...oneOf('healthy', 'started'),
+  },
+  'mesh.wait': {
+    section: 'Services',
+    description:
+      "Whether other containers' new connections wait while the service restarts. Use false for a cache whose callers have a fallback. Default: true.",
+    ...trueOrFalse,
   },
   [callersLabel]: callersRow,
   [httpLabel]: httpRow,

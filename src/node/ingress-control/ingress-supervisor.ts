@@ -118,6 +118,7 @@ export class IngressSupervisor {
   #identity: TunnelIdentity | null = null
   #table: RouteTable | null = null
   #networks: NetworkTable | null = null
+  #waitingVips: readonly string[] = []
   /**
    * The edge's latest credentials. Null until they are set, so that an adopted ingress keeps the
    * credentials that it has.
@@ -367,6 +368,13 @@ export class IngressSupervisor {
     for (const link of this.#configuredLinks) link.sendNetworks(signed)
   }
 
+  /** Sets the virtual IPs whose SYNs the ingress keeps. It sends on those of any other. */
+  setWaitingVips(vips: readonly string[]): void {
+    if (vips.join() === this.#waitingVips.join()) return
+    this.#waitingVips = vips
+    if (this.#networks !== null) this.setNetworks(this.#networks)
+  }
+
   /** Makes the ingress open its ports on a new address of the machine now, and not within a second. */
   notifyAddressAdded(): void {
     this.#link?.send({ kind: 'address-added' })
@@ -585,8 +593,11 @@ export class IngressSupervisor {
     if (this.#networks !== null) link.sendNetworks(this.#signed(this.#networks))
   }
 
-  #signed(table: NetworkTable): NetworkTable {
+  /** Returns the ingress's copy of a table. */
+  #signed({ waitingVips: _inherited, ...derived }: NetworkTable): NetworkTable {
     const { signingKey } = this.#options
+    const waitingVips = this.#waitingVips
+    const table = waitingVips.length > 0 ? { ...derived, waitingVips } : derived
     return signingKey === undefined ? table : signTable(table, signingKey)
   }
 

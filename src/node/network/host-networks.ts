@@ -46,7 +46,8 @@ import type { WantedLinks } from './link-plan.ts'
 import { deleteStrayBridges, hasDevice, syncLinks, wrongSysctls } from './links.ts'
 import { dnsPortTaken, HostFaults, networkErrorOf } from './host-faults.ts'
 import { LostPeers } from './lost-peers.ts'
-import { arpRules, overlayRules, virtualIpsOf } from './overlay-rules.ts'
+import { arpRules, isWaiting, overlayRules, virtualIpsOf } from './overlay-rules.ts'
+import { RestartPeriods } from './restart-periods.ts'
 import { ReturnPath } from './return-path.ts'
 import { foreignPortsOf, hasCheckedSources, NewTasks } from './source-rules.ts'
 import { StaleFlows } from './stale-flows.ts'
@@ -66,6 +67,8 @@ export interface HostNetworksDeps extends DriverDeps, VethBindingsDeps {
   readonly onStatus: (status: NetworkStatus) => void
   /** Called when the rules of a table are in force. */
   readonly onApplied: (table: NetworkTable) => void
+  /** Receives the virtual IPs whose SYNs the rules in force lead to the ingress. */
+  readonly onWaiting?: (vips: readonly string[]) => void
 }
 
 /** The least time between two checks that events cause, and the period of `#poll`. */
@@ -96,6 +99,7 @@ export class HostNetworks implements Disposable {
   readonly #lostPeers: LostPeers
   readonly #veths: VethBindings
   readonly #newTasks = new NewTasks()
+  readonly #restarts: RestartPeriods
   readonly #returnPath: ReturnPath
   readonly #returnLoop: SerialLoop
   readonly #engineLoop: SerialLoop
@@ -163,6 +167,7 @@ export class HostNetworks implements Disposable {
     this.#returnLoop = loopOf(() => this.#returnPass())
     this.#engineLoop = loopOf(() => this.#enginePass())
     this.#kernelLoop = loopOf(() => this.#kernelPass())
+    this.#restarts = new RestartPeriods(deps.clock, () => void this.#kernelLoop.run())
     this.#fallbackPorts = new ClosedFallbackPorts(deps.clock, () => void this.#kernelLoop.run())
   }
 
@@ -244,6 +249,7 @@ export class HostNetworks implements Disposable {
     this.#watch?.[Symbol.dispose]()
     this.#cancelRelist()
     this.#fallbackPorts.cancelReopen()
+    this.#restarts[Symbol.dispose]()
     this.#lock?.close()
     this.#lock = null
   }
@@ -618,6 +624,7 @@ export class HostNetworks implements Disposable {
       foreignPorts: this.#foreignPorts,
       nameServers,
       canRewrite: (this.#canRewrite ??= await canRewriteHeaders()),
+      awaited: this.#restarts.update(networks),
     }
     // A late pass over the engine still lists the task network, which outlives `leave`.
     const guards = guardRules(
@@ -632,6 +639,7 @@ export class HostNetworks implements Disposable {
     this.#deps.calls?.afterRules(networks, wasReplaced)
 
     const vips = virtualIpsOf(networks)
+    this.#deps.onWaiting?.(vips.flatMap((vip) => (isWaiting(vip, input) ? vip.address : [])))
     await this.#lostPeers.update(networks, this.#members)
     this.#flows.update(vips)
     if (wasReplaced) void this.#flows.sweep(vips)

@@ -142,9 +142,11 @@ function deviceCommands(
     commands.push(`tuntap add dev ${tap} mode tap user ${tapOwner} multi_queue vnet_hdr`)
   }
   if (link?.master !== bridge || !link.isUp || link.usesArp) {
-    // Nothing answers ARP for a sleeping VIP; see `copyChain`.
+    // Nothing answers ARP for a waiting VIP; see `routedSynChain`.
     commands.push(`link set ${tap} master ${bridge} arp off up`)
   }
+  // With br_netfilter, a SYN that has waited in the ingress is bridged back to it for a remote task.
+  if (link?.isHairpin !== true) commands.push(`link set ${tap} type bridge_slave hairpin on`)
   return commands
 }
 

@@ -22,15 +22,9 @@ import { exceptPorts, httpRules, redirectRules, toInternalHttp } from './http-ru
 import type { NftChain, NftTable, Ruleset } from './nft-script.ts'
 import { orphanChains, orphansOf } from './orphan-rules.ts'
 import { aliasMark, overlayMark } from './route-plan.ts'
-import {
-  copyChain,
-  divertRule,
-  recordUseRule,
-  untrackedChain,
-  usedVipsSet,
-  type WaitingVip,
-} from './sleeping-vips.ts'
+import { recordUseRule, usedVipsSet } from './sleeping-vips.ts'
 import { acceptForeign, anyVeth, hasCheckedSources, sourceRules } from './source-rules.ts'
+import { divertRule, routedSynChain, untrackedChain, type WaitingVip } from './waiting-vips.ts'
 
 export interface OverlayRulesInput {
   readonly self: NodeId
@@ -49,6 +43,8 @@ export interface OverlayRulesInput {
    * true.
    */
   readonly canRewrite?: boolean
+  /** The ids of the restarting services whose callers still wait. */
+  readonly awaited?: ReadonlySet<string>
 }
 
 /** A virtual IP with the endpoints of its service that are not down. */
@@ -96,18 +92,34 @@ export function overlayRules(input: OverlayRulesInput): Ruleset {
     .filter(({ node }) => node === input.self)
     .map(({ address }) => address)
   const waiting = vips
-    .filter((vip) => vip.sleepsAfterMs !== undefined && balancerRules(vip, input.self).length === 0)
-    .flatMap(({ id, address, network, httpPorts }) =>
-      // The ingress holds the requests to its ports, and wakes the service itself.
-      matchCallers(network, id, input.self).map((callers) => ({
-        address,
-        callers: callers + exceptPorts(httpPorts),
-      })),
-    )
+    .filter((vip) => isWaiting(vip, input))
+    .flatMap((vip) => waitingCallersOf(vip, input.self))
   return {
     'ip mesh': ipTable(input, vips, localBackends, waiting),
     'bridge mesh': bridgeTable(input, localBackends, waiting),
   }
+}
+
+/** Whether new connections to a virtual IP wait for a task, because its service sleeps or restarts. */
+export const isWaiting = (
+  vip: VirtualIp,
+  { self, awaited }: Pick<OverlayRulesInput, 'self' | 'awaited'>,
+): boolean =>
+  (vip.sleepsAfterMs !== undefined || awaited?.has(vip.id) === true) &&
+  balancerRules(vip, self).length === 0
+
+/** Lists the matches for the calls that wait. The ingress holds the requests to its HTTP ports itself. */
+function waitingCallersOf(
+  { id, address, network, httpPorts, backends }: VirtualIp,
+  self: NodeId,
+): WaitingVip[] {
+  // A task that calls its own service would wait for itself.
+  const own = backends.flatMap((task) => (task.node === self ? task.address : []))
+  const exceptOwn = own.length === 0 ? '' : ` ip saddr != { ${own.join(', ')} }`
+  return matchCallers(network, id, self).map((callers) => ({
+    address,
+    callers: callers + exceptOwn + exceptPorts(httpPorts),
+  }))
 }
 
 /**
@@ -187,7 +199,7 @@ function ipTable(
       from_gateway: fromGateway(networks),
       ...balancers,
       ...(waiting.length > 0 && untrackedChain(waiting)),
-      ...(waiting.length > 0 && !canRewrite && copyChain(waiting)),
+      ...(waiting.length > 0 && routedSynChain(waiting, canRewrite)),
     },
   }
 }

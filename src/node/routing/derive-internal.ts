@@ -59,6 +59,11 @@ function upstreamsOf(input: RouteInput, service: ServiceView, serving: ServingTa
   return internalPortsOf(service).map((port) => {
     const byState = Map.groupBy(serving(serviceId), (task) => targetState(task, 'tcp', port))
     const tasks = byState.get('open') ?? byState.get('closed') ?? []
+    const { readiness } = readinessOf(input, [serviceId], {
+      protocol: 'tcp',
+      isOpen: byState.has('open'),
+    })
+    const isRefused = readiness?.state === 'starting' && !mesh.callersWait
     return {
       key: internalUpstreamKey({ serviceId, port }),
       isInternal: true,
@@ -69,7 +74,7 @@ function upstreamsOf(input: RouteInput, service: ServiceView, serving: ServingTa
       scheme: 'http',
       options: mesh.prefersLocal ? { ...options, prefer: 'local' } : options,
       endpoints: tasks.map(({ endpoint }) => ({ ...endpoint, targetPort: port })),
-      ...readinessOf(input, [serviceId], { protocol: 'tcp', isOpen: byState.has('open') }),
+      ...(readiness && { readiness: isRefused ? { state: 'failed' } : readiness }),
       ...controlOf(input.view.catalog, serviceId),
     }
   })

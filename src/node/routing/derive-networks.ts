@@ -62,6 +62,7 @@ import {
 } from '#wire/tables/network-table.ts'
 import { removedServicesOf, withRemovedServices } from './removed-services.ts'
 import { withReservedNames } from './reserved-names.ts'
+import { withRestarts } from './restarting-services.ts'
 import { maySleep } from './serving-tasks.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
@@ -100,6 +101,8 @@ export class NetworkDeriver {
   readonly #derived: Map<string, OverlayNetwork>
   /** The name and the stack of each service that has changed since the last reset, by id. */
   readonly #names = new Map<string, string>()
+  /** The service of each task, which a deleted task no longer tells. */
+  readonly #serviceOfTask = new Map<string, string>()
   #networks: readonly OverlayNetwork[] = []
   #hasOverlays = false
 
@@ -147,10 +150,12 @@ export class NetworkDeriver {
     this.#tasks.clear()
     this.#services.clear()
     this.#names.clear()
+    this.#serviceOfTask.clear()
     const ids = networksOf(catalog).map(({ id }) => id)
     if (this.#hasOverlays) {
       for (const { id } of catalog.list('task')) {
         this.#tasks.set(id, networksOfTask(catalog, id, self))
+        this.#trackService(catalog, id)
       }
       for (const { id } of catalog.list('service')) {
         this.#services.set(id, networksOfService(catalog, id))
@@ -168,6 +173,8 @@ export class NetworkDeriver {
     }
     for (const task of changes.tasks) {
       for (const id of this.#tasks.set(task, networksOfTask(catalog, task, self))) ids.add(id)
+      // A task without an address there also decides whether its service restarts.
+      for (const id of this.#services.of(this.#trackService(catalog, task))) ids.add(id)
     }
     for (const service of changes.services) {
       for (const id of this.#services.set(service, networksOfService(catalog, service))) ids.add(id)
@@ -186,6 +193,15 @@ export class NetworkDeriver {
       if (isAttachable || getBody(catalog, 'network', id)?.NodeRanges !== undefined) ids.add(id)
     }
     return ids
+  }
+
+  /** Returns the id of the service that a task has, or had before its deletion. Empty if it is not known. */
+  #trackService(catalog: CatalogReader, task: string): string {
+    const former = this.#serviceOfTask.get(task)
+    const current = getBody(catalog, 'task', task)?.ServiceID
+    if (current === undefined) this.#serviceOfTask.delete(task)
+    else this.#serviceOfTask.set(task, current)
+    return current ?? former ?? ''
   }
 
   /** Records the names of changed services. Returns whether a name in a guard may have a new meaning. */
@@ -230,7 +246,8 @@ export class NetworkDeriver {
         : taskEndpoint(attachment, context)
     }
     const members = { tasks, services: services.sort(byCreation), endpointOf }
-    return deriveNetwork(network, members, context, this.#derived.get(id))
+    const before = this.#derived.get(id)
+    return withRestarts(deriveNetwork(network, members, context, before), input, before)
   }
 }
 
@@ -241,6 +258,10 @@ class NetworkMembers {
 
   on(network: string): ReadonlySet<string> {
     return this.#membersOf.get(network) ?? new Set()
+  }
+
+  of(member: string): readonly string[] {
+    return this.#networksOf.get(member) ?? []
   }
 
   /** Replaces the networks of a member. Returns those that it was on, and those that it is on. */

@@ -31,6 +31,11 @@ export interface NetworkTable {
   readonly edgeNames?: readonly { readonly network: string; readonly names: readonly string[] }[]
   /** Present while the edge stands in front of a Swarm's Traefik. Only the daemon reads it. */
   readonly fallbackPorts?: FallbackPorts
+  /**
+   * The virtual IPs whose SYNs the ingress keeps, present only in its copy. An address leaves the list
+   * once the kernel's rules for it have changed, and the ingress then sends its SYNs on.
+   */
+  readonly waitingVips?: readonly string[]
   /** The IP addresses of the other nodes. Only the daemon reads it. */
   readonly peerAddresses?: readonly string[]
   /**
@@ -150,6 +155,11 @@ export interface NetworkService {
    * tasks, and a connection to the virtual IP wakes it.
    */
   readonly sleepsAfterMs?: number
+  /**
+   * Present while the service restarts: it has run before, and its next task is expected. Its name then
+   * resolves without tasks. `generation` is that of `UpstreamReadiness`.
+   */
+  readonly restart?: { readonly generation: number }
 }
 
 /** Whether a service's name and aliases are in DNS. */

@@ -91,6 +91,9 @@ export type UpstreamReadiness =
   /** `generation` is that of the newest task that has begun to start, or 0. */
   | { readonly state: 'starting'; readonly generation: number }
 
+/** How long after the start of an outage, or of a new task, clients wait for a task. */
+export const waitPeriodMs = 30_000
+
 /** Formats the key, and the id of the series, of a port of `mesh.http`: `<service id>/internal/<port>`. */
 export const internalUpstreamKey = ({
   serviceId,

@@ -33,6 +33,8 @@ type Three = [EchoTask, EchoTask, EchoTask]
 const outside = '198.18.80.4'
 const spread = ['--replicas-max-per-node', '1']
 
+const noWait = '--label=mesh.wait=false'
+
 const hostnames = (tasks: readonly EchoTask[]) => tasks.map(({ hostname }) => hostname).sort()
 
 const httpd = (port: number) => ['busybox', 'httpd', '-f', '-p', String(port)]
@@ -162,6 +164,31 @@ export const trafficScenarios: readonly Scenario[] = [
     },
   },
   {
+    name: "connections from both nodes wait through the restart of a service's only task",
+    async run(fixture) {
+      const [first, second] = fixture.machines
+      await createOverlay(fixture, 'pause')
+      const [[old], ...callers] = (await Promise.all([
+        startEcho(fixture, 'pause', 1, ['--network=pause', '--env=DELAY=2', ...on(first)]),
+        startEcho(fixture, 'pause-near', 1, ['--network=pause', ...on(first)]),
+        startEcho(fixture, 'pause-far', 1, ['--network=pause', ...on(second)]),
+      ])) as [[EchoTask], [EchoTask], [EchoTask]]
+      const clients = callers.flat()
+      const loop = 'until [ -e /tmp/stop ]; do echo "$(tcp pause 7 60 2>&1)"; sleep 0.1; done >/tmp/log'
+      const responders = 'cut -d" " -f1 /tmp/log | sort -u'
+      for (const client of clients) {
+        await waitForOutput(client, 'tcp pause', `${old.hostname} ${client.address}`)
+        await client.machine.engine?.docker('exec', '-d', client.containerId, 'sh', '-c', loop)
+        await waitForOutput(client, responders, old.hostname)
+      }
+
+      await ok(first, 'service', 'update', '--force', 'pause')
+      const both = hostnames([old, ...(await echoTasks(fixture, 'pause', 1))]).join('\n')
+      for (const client of clients) await waitForOutput(client, responders, both)
+      await removeAll(fixture, ['pause', 'pause-near', 'pause-far'], ['pause'])
+    },
+  },
+  {
     name: "with mesh.prefer=local, a VIP stays on the caller's node, and an update fails no connection",
     async run(fixture) {
       const [first] = fixture.machines
@@ -225,7 +252,7 @@ export const trafficScenarios: readonly Scenario[] = [
     async run(fixture) {
       await createOverlay(fixture, 'flow', '--subnet', '10.71.5.0/24')
       const [tasks, [client]] = (await Promise.all([
-        startEcho(fixture, 'flow', 2, ['--network', 'flow', '--restart-condition', 'none']),
+        startEcho(fixture, 'flow', 2, ['--network=flow', '--restart-condition=none', noWait]),
         startEcho(fixture, 'flow-client', 1, ['--network', 'flow']),
       ])) as [EchoTask[], [EchoTask]]
       const vip = await vipOf(fixture, 'flow')

@@ -35,6 +35,7 @@ export interface TaskNetworksDeps extends DriverDeps, VethBindingsDeps {
     onNetworks(listener: (table: NetworkTable) => void): () => void
     onRoutes(listener: (table: RouteTable) => void): () => void
   }
+  readonly ingress: { setWaitingVips(vips: readonly string[]): void }
   /** Resolves with whether a TCP connection to `host:port` is accepted. */
   readonly probe: (address: string) => Promise<boolean>
 }
@@ -68,6 +69,7 @@ export class TaskNetworks implements TaskOverlays {
       self: deps.node.self,
       run: runCommand,
       onStatus: (status) => this.#onStatus(status),
+      onWaiting: (vips) => deps.ingress.setWaitingVips(vips),
       onApplied: (table) => {
         this.#drained.confirm(table)
         this.#admitted.confirm(table)

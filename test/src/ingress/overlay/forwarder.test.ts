@@ -5,6 +5,7 @@ import { bridgeMac, remoteMac } from '#model/network.ts'
 import { AddressMap } from '#ingress/overlay/address-map.ts'
 import { Forwarder } from '#ingress/overlay/forwarder.ts'
 import { flowHash } from '#ingress/overlay/packet.ts'
+import { maxWaitingSyns, parseVips } from '#ingress/overlay/waiting-syns.ts'
 import { dropReasons } from '#wire/ingress-series.ts'
 import { FakeClock } from '#test/support/fakes/fake-clock.ts'
 import {
@@ -93,6 +94,7 @@ function setUp() {
   return {
     clock,
     written,
+    setWaiting: (...vips: string[]) => forwarder.setWaitingVips(parseVips(vips)),
     sent,
     fromBridge: (frame: Buffer) => forwarder.fromBridge(frame, frame.length),
     fromPeer: (frame: Buffer, from = peer) =>
@@ -330,4 +332,44 @@ test('hashes both directions of a flow alike, and all fragments alike', () => {
     hashOf(local, remote, [2 * port, 80]),
   ).filter((hash) => hash % 2 === 1)
   assert.ok(odd.length > 400 && odd.length < 600, `${odd.length} of 1000 hashes are odd`)
+})
+
+/** A TCP segment from `local` to the virtual IP. The default flags are those of a SYN. */
+function segment(port: number, { flags = 0x02, data = '', from = local } = {}): TestPacket {
+  const body = Buffer.concat([Buffer.alloc(20), Buffer.from(data)])
+  body.writeUInt16BE(port, 0)
+  body.set([0x50, flags], 12)
+  return { from, to: vip, protocol: 6, body }
+}
+
+test('keeps one SYN of each connection to a waiting virtual IP, and hands it to the host afterwards', () => {
+  const { fromBridge, setWaiting, written, drops } = setUp()
+  setWaiting(vip)
+  for (const port of [1, 2, 1]) fromBridge(bridgeFrame(segment(port)))
+  setWaiting(vip, at(201))
+  assert.deepEqual([written.length, drops()], [0, []])
+
+  setWaiting()
+  setWaiting()
+  assert.deepEqual(
+    written,
+    [2, 1].map((port) => bridgeFrame(segment(port), bridgeMac, remoteMac)),
+  )
+})
+
+test('keeps only bare SYNs of local containers, and only so many', () => {
+  const { fromBridge, setWaiting, written } = setUp()
+  fromBridge(bridgeFrame(segment(1)))
+  setWaiting(vip)
+  for (const options of [{ flags: 0x12 }, { data: 'early' }, { from: remote }]) {
+    fromBridge(bridgeFrame(segment(1, options)))
+  }
+  fromBridge(bridgeFrame({ from: local, to: vip }))
+  setWaiting()
+  assert.equal(written.length, 0)
+
+  setWaiting(vip)
+  for (let port = 0; port <= maxWaitingSyns; port++) fromBridge(bridgeFrame(segment(port)))
+  setWaiting()
+  assert.equal(written.length, maxWaitingSyns)
 })

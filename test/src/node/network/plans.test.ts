@@ -79,17 +79,18 @@ test('links are planned from what exists, and foreign devices are left alone', (
       `link set ${bridge} address ${bridgeMac}`,
       `tuntap add dev ${tap} mode tap user 0 multi_queue vnet_hdr`,
       `link set ${tap} master ${bridge} arp off up`,
+      `link set ${tap} type bridge_slave hairpin on`,
       'link set veth1 type bridge_slave hairpin on',
       `link set veth1 alias ${bridge}`,
     ],
   )
-  const complete = [link(bridge, { mac: bridgeMac }), link(tap, { master: bridge, usesArp: false })]
+  const complete = [link(bridge, { mac: bridgeMac }), link(tap, { master: bridge, usesArp: false, isHairpin: true })]
   assert.deepEqual(planLinks(wanted, complete), [])
 })
 
 test('a network is incomplete until its bridge and its TAP device are set up', () => {
   const ownBridge = link(bridge, { mac: bridgeMac })
-  const ownTap = link(tap, { master: bridge, usesArp: false })
+  const ownTap = link(tap, { master: bridge, usesArp: false, isHairpin: true })
   for (const links of [[], [ownBridge], [link(bridge), ownTap], [ownBridge, link(tap)]]) {
     assert.deepEqual(incompleteNetworks(wanted, links), wanted)
   }
