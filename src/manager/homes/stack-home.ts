@@ -15,7 +15,7 @@ import { volumeFor, type HomeStore } from './kept-mounts.ts'
 import { locateVolume } from './locate.ts'
 
 /** Lists the kept mounts of a service. Replicas with volumes of their own stay apart, so they have none. */
-function stackMountsOf({ catalog }: HomeReader, service: ServiceView): ClassifiedMount[] {
+export function stackMountsOf({ catalog }: HomeReader, service: ServiceView): ClassifiedMount[] {
   const kept = volumeMountsOf(catalog, service).filter((mount) => mount.class === 'kept')
   return kept.some(({ isPerSlot }) => isPerSlot) ? [] : kept
 }

@@ -177,7 +177,7 @@ function waitFor(pass: TransferPass, running: RunningTransfer, id: NodeId, state
     return { kind: 'wait' }
   }
   const tried = [To, ...(first.body.Drain?.Tried ?? [])]
-  const other = pickDestination(pass, groupOf(store.catalog, first), tried)
+  const other = pickDestination(pass, groupOf(store.catalog, first, running.volumes), tried)
   return 'reason' in other ? { kind: 'wait' } : failure
 }
 
@@ -232,7 +232,7 @@ function findMisfit(
   const { store } = pass
   const [first] = volumes
   if (first === undefined) return null
-  const group = groupOf(store.catalog, first)
+  const group = groupOf(store.catalog, first, volumes)
   const added = group.volumes.find(({ id }) => !volumes.some((volume) => volume.id === id))
   if (added !== undefined) {
     return { error: `its task has begun to use volume ${added.name} too`, isTransient: false }

@@ -103,12 +103,11 @@ export function pickDestination(
 
 function arrivingGroups(store: HomeStore): Map<NodeId, VolumeGroup[]> {
   const groups = new Map<NodeId, VolumeGroup[]>()
-  const seen = new Set<string>()
-  for (const volume of store.volumes.all()) {
-    const transfer = volume.body.Transfer
-    if (transfer === undefined || transfer.To === volume.home || seen.has(transfer.Id)) continue
-    seen.add(transfer.Id)
-    groups.getOrInsertComputed(transfer.To, () => []).push(groupOf(store.catalog, volume))
+  const moving = store.volumes.all().filter(({ body }) => body.Transfer !== undefined)
+  for (const [first, ...more] of Map.groupBy(moving, ({ body }) => body.Transfer?.Id).values()) {
+    const to = first?.body.Transfer?.To
+    if (first === undefined || to === undefined || to === first.home) continue
+    groups.getOrInsertComputed(to, () => []).push(groupOf(store.catalog, first, more))
   }
   return groups
 }

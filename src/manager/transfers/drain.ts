@@ -4,6 +4,7 @@ import type { CatalogIndex } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { onDrainLabel, readLabel } from '#model/labels/service-labels.ts'
+import { stackOfService } from '#model/service.ts'
 import {
   findImmovable,
   groupOf,
@@ -13,6 +14,7 @@ import {
 import { replicaName, type DrainState } from '#model/volumes/transfer.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
 import { keepsVolumes, type HomeStore } from '../homes/kept-mounts.ts'
+import { stackMountsOf } from '../homes/stack-home.ts'
 import { isRetryDue } from './advance.ts'
 import { findAwaitedMember } from './awaited-member.ts'
 import { isGone, pickDestination, type TransferPass } from './destination.ts'
@@ -27,7 +29,7 @@ const stayingVolumes: CatalogIndex = {
   keyOf: (object) => typedBody('volume', object).Drain && '',
 }
 
-/** Starts a move for each group of volumes on a drained node that a service uses. */
+/** Starts the moves of the volumes on drained nodes that a service uses. Those of a stack share one. */
 export function drainVolumes(pass: TransferPass): void {
   const { store } = pass
   const { catalog } = store
@@ -41,6 +43,7 @@ export function drainVolumes(pass: TransferPass): void {
     ...store.volumes.edited(),
   ]
   const seen = new Set<string>()
+  const ofStacks = new Map<string, VolumeGroup[]>()
   for (const { id } of stored) {
     const volume = store.volumes.get(id)
     if (volume === undefined || seen.has(id) || volume.body.Transfer !== undefined) continue
@@ -51,30 +54,69 @@ export function drainVolumes(pass: TransferPass): void {
     const { volumes, users } = groupOf(catalog, volume)
     const current = volumes.flatMap((member) => store.volumes.get(member.id) ?? [])
     for (const member of current) seen.add(member.id)
-    if (current.every(({ body }) => body.Transfer === undefined)) {
-      drainGroup(pass, { volumes: current, users })
-    }
+    if (current.some(({ body }) => body.Transfer !== undefined)) continue
+
+    // A member starts at once, because the next member must see that it is about to stop.
+    const group = { volumes: current, users }
+    const reason = findReasonToStay(store, group)
+    const stackHome = stackHomeOf(store, group)
+    if (reason !== null) markStaying(store, group, reason)
+    else if (stackHome === undefined) moveGroup(pass, group)
+    else ofStacks.getOrInsertComputed(stackHome, () => []).push(group)
+  }
+
+  for (const groups of ofStacks.values()) {
+    for (const group of joinGroups(pass, groups)) moveGroup(pass, group)
   }
 }
 
-function drainGroup(pass: TransferPass, group: VolumeGroup): void {
-  const { store } = pass
-  const stay = (drain: DrainState | undefined): void => {
-    for (const volume of group.volumes) store.volumes.replace(volume, withDrain(volume.body, drain))
-  }
-  if (group.users.length === 0) return stay({ Reason: 'no service uses it' })
+/** Returns why a group cannot begin to move, or null. */
+function findReasonToStay(store: HomeStore, group: VolumeGroup): DrainState | null {
+  if (group.users.length === 0) return { Reason: 'no service uses it' }
   const WaitsFor = findAwaitedMember(store, group)
-  if (WaitsFor !== null) return stay({ Reason: `${replicaName(WaitsFor)} is away`, WaitsFor })
+  if (WaitsFor !== null) return { Reason: `${replicaName(WaitsFor)} is away`, WaitsFor }
   const obstacle = findObstacle(store, group)
-  if (obstacle !== null) return stay({ Reason: obstacle })
+  return obstacle === null ? null : { Reason: obstacle }
+}
 
+function markStaying(store: HomeStore, { volumes }: VolumeGroup, drain?: DrainState): void {
+  for (const volume of volumes) store.volumes.replace(volume, withDrain(volume.body, drain))
+}
+
+/** Names the stack and the home whose data a group is. Undefined outside a stack, and for members. */
+function stackHomeOf(store: HomeStore, { volumes, users }: VolumeGroup): string | undefined {
+  const [stack] = users.flatMap(({ service }) => stackOfService(service) ?? [])
+  const isMember = users.some(({ service }) => stackMountsOf(store, service).length === 0)
+  return stack === undefined || isMember ? undefined : `${stack} ${volumes[0]?.home}`
+}
+
+/** Joins the groups of one stack, as far as a node fits them together. Constraints may keep some apart. */
+function joinGroups(pass: TransferPass, groups: readonly VolumeGroup[]): VolumeGroup[] {
+  const joined: VolumeGroup[] = []
+  for (const group of groups) {
+    const joinedWith = ({ volumes, users }: VolumeGroup): VolumeGroup => ({
+      volumes: [...volumes, ...group.volumes],
+      users: [...users, ...group.users],
+    })
+    const fits = (other: VolumeGroup): boolean =>
+      !('reason' in pickDestination(pass, joinedWith(other), []))
+    const other = joined.find(fits)
+    if (other === undefined) joined.push(group)
+    else joined[joined.indexOf(other)] = joinedWith(other)
+  }
+  return joined
+}
+
+/** Starts the move of a group to the best node that has not failed it, or records why there is none. */
+function moveGroup(pass: TransferPass, group: VolumeGroup): void {
+  const { store } = pass
   const MaxBytes = clusterOf(store.catalog)?.volumeMoveLimit ?? 0
   const stored = group.volumes[0]?.body.Drain
   const earlier = stored?.WaitsFor === undefined ? stored : undefined
   const isWaiting = earlier?.MaxBytes === MaxBytes && !isRetryDue(store, earlier)
   const Tried = isWaiting ? (earlier.Tried ?? []) : []
   const node = pickDestination(pass, group, Tried)
-  if ('reason' in node) return stay(isWaiting ? earlier : { Reason: node.reason })
+  if ('reason' in node) return markStaying(store, group, isWaiting ? earlier : { Reason: node.reason })
   const fields = { Id: generateId(store.random), To: node.id, StartedAt: store.timestamp, MaxBytes }
   for (const [volume, body] of startTransfer(group, { ...fields, Cause: 'drain' })) {
     store.volumes.replace(volume, withDrain(body, earlier && { ...earlier, Tried }))

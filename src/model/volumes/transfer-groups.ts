@@ -58,9 +58,17 @@ export const transfersOf = (catalog: CatalogReader): RunningTransfer[] =>
     return transfer === undefined ? [] : { transfer, volumes }
   })
 
-/** Returns the volumes that must move with this one, itself first. */
-export function groupOf(catalog: CatalogReader, first: VolumeView): VolumeGroup {
-  const volumes = new Map([[first.id, first]])
+/**
+ * Returns the volumes that must move with this one, itself first.
+ *
+ * @param more - Further volumes of its home that are to move with it.
+ */
+export function groupOf(
+  catalog: CatalogReader,
+  first: VolumeView,
+  more: readonly VolumeView[] = [],
+): VolumeGroup {
+  const volumes = new Map([first, ...more].map((volume) => [volume.id, volume]))
   const users = new Map<string, VolumeGroup['users'][number]>()
   const tasks = first.home === null ? [] : tasksOfNode(catalog, first.home)
   // A map's iterator also visits the entries that are added meanwhile.

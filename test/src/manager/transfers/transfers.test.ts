@@ -4,6 +4,7 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { initialLeaderState } from '#manager/orchestrator/lost-nodes.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { volumeMoveLimitLabel } from '#model/cluster/cluster.ts'
+import { namespaceLabel } from '#model/docker.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { project } from '#model/kinds.ts'
 import type { ClusterView, TransferRecord } from '#model/observed.ts'
@@ -490,5 +491,64 @@ describe('a drain', () => {
     assert.equal(transfersOf(cluster.catalog).length, 1)
     const reasons = volumesOf(cluster.catalog).map(({ body }) => body.Drain?.Reason)
     assert.match(reasons.join(), /insufficient memory/)
+  })
+})
+
+describe('the drain of a stack', () => {
+  const Labels = { [namespaceLabel]: 'shop' }
+
+  /** `db` and `cache` have their volumes on b. */
+  function withCache(db: StatefulOptions = {}, cache: StatefulOptions = {}): MovingCluster {
+    const cluster = new MovingCluster({ Labels, ...db })
+    cluster.setRecord('b', 'keys', { exists: true, hasData: true })
+    cluster.deploy('cache', { Labels, mounts: [volumeMount('keys')], ...cache })
+    assert.deepEqual(cluster.homes, ['data@b', 'keys@b'])
+    return cluster
+  }
+
+  const movesOf = (cluster: MovingCluster): string[] =>
+    transfersOf(cluster.catalog)
+      .map(({ transfer, volumes }) => `${volumes.map((it) => it.name)}>${cluster.nameOf(transfer.To)}`)
+      .sort()
+
+  /** Options for a service with this volume that avoids a node. */
+  function avoiding(node: string, volume: string): StatefulOptions {
+    const { TaskTemplate = assert.fail() } = statefulSpec({ mounts: [volumeMount(volume)] })
+    return { TaskTemplate: { ...TaskTemplate, Placement: { Constraints: [`node.hostname!=${node}`] } } }
+  }
+
+  test('moves its volumes with one stop, to a node that fits all their tasks', () => {
+    const cluster = withCache({}, avoiding('a', 'keys'))
+    cluster.burden('c')
+    cluster.drain()
+    assert.deepEqual(movesOf(cluster), ['data,keys>c'])
+    cluster.reach('copied')
+    assert.ok(cluster.running.every(({ serviceName }) => serviceName.startsWith('load')))
+    cluster.reach('installed')
+    assert.deepEqual([cluster.placeOf('db'), cluster.placeOf('cache')], ['c', 'c'])
+  })
+
+  test('takes all of them to the next node after a failure', () => {
+    const cluster = withCache()
+    cluster.burden('c')
+    cluster.drain()
+    cluster.reach('failed', { error: 'no space' })
+    assert.deepEqual(movesOf(cluster), ['data,keys>c'])
+  })
+
+  test('moves them apart if no node fits all', () => {
+    const cluster = withCache(avoiding('c', 'data'), avoiding('a', 'keys'))
+    cluster.drain()
+    assert.deepEqual(movesOf(cluster), ['data>a', 'keys>c'])
+  })
+
+  test('leaves out a volume that is to stay, and one of another stack', () => {
+    const staying = withCache({}, { Labels: { ...Labels, 'mesh.volume.on-drain': 'stay' } })
+    staying.drain()
+    assert.match(movesOf(staying).join(' '), /^data>.$/)
+
+    const foreign = withCache({}, { Labels: { [namespaceLabel]: 'blog' } })
+    foreign.drain()
+    assert.match(movesOf(foreign).join(' '), /^data>. keys>.$/)
   })
 })
