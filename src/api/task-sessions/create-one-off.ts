@@ -3,10 +3,12 @@ import { assert } from '#mesh/base/assert.ts'
 import { generateId } from '#mesh/base/ids.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { validateTemplates } from '#model/container-template.ts'
 import type { Service } from '#model/docker.ts'
 import { jobStatusAfterChange } from '#model/jobs/job.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { CreatedOneOff, OneOffRequest } from '#model/responses/extensions.ts'
+import { checkedSecretOf } from '#model/secrets/secret-variables.ts'
 import { oneOffsOf, servingById, type ServiceView } from '#model/service.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { badRequest, conflict, notImplemented } from '../server/api-error.ts'
@@ -78,6 +80,10 @@ export function draftOneOff(
 
   const plan = planOneOff(catalog, service, request, id)
   const { spec, oneOff, lastingPaths, readOnlyPaths, writer } = plan
+  const { ContainerSpec: container } = spec.TaskTemplate
+  const malformed = validateTemplates(container, checkedSecretOf(container))
+  if (malformed !== null) throw badRequest(`invalid variable: ${malformed.problem}`)
+
   const body: Service = {
     Spec: spec,
     Endpoint: { Spec: { Mode: 'dnsrr' } },

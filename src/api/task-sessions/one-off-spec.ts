@@ -9,6 +9,7 @@ import { namespaceLabel, type OneOff, type ServiceSpec, type TaskSpec } from '#m
 import { containsPath } from '#model/formats/posix-path.ts'
 import { isJob, visibleSlot } from '#model/jobs/job.ts'
 import type { OneOffRequest } from '#model/responses/extensions.ts'
+import { meansSecret } from '#model/secrets/secret-variables.ts'
 import { oneOffsOf, servicesOf, type ServiceView } from '#model/service.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import { hasRun, newestFirst, tasksOfService, type TaskView } from '#model/task.ts'
@@ -188,6 +189,10 @@ function hasHome(
 
 const nameOf = (entry: string): string => entry.replace(/=.*/s, '')
 
+/** Returns a variable of the request as a template. It arrives as written, unless it reads a secret. */
+const templateOf = (entry: string): string =>
+  meansSecret(entry.slice(nameOf(entry).length + 1)) ? entry : entry.replaceAll('{{', quotedBraces)
+
 /** Returns the container without what would attract traffic: its host name is a name in DNS, and proxies read its labels. */
 function containerOf(
   { Labels: serviceLabels, TaskTemplate }: ServiceSpec,
@@ -204,7 +209,7 @@ function containerOf(
     ...((Cmd.length > 0 || Entrypoint) && { Args: Cmd }),
     Env: [
       ...(container.Env ?? []).filter((entry) => !replaced.has(nameOf(entry))),
-      ...Env.map((entry) => entry.replaceAll('{{', quotedBraces)),
+      ...Env.map(templateOf),
     ],
     ...(User && { User }),
     ...(WorkingDir && { Dir: WorkingDir }),

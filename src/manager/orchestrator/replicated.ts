@@ -1,4 +1,3 @@
-import type { NodeId } from '#mesh/base/ids.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import type { ServiceView } from '#model/service.ts'
 import { hasRun, holdsSlot, newestFirst, seenFromSlot, type TaskView } from '#model/task.ts'
@@ -11,10 +10,10 @@ import {
 } from '#model/traffic/state.ts'
 import { hasJustWoken } from '#model/traffic/sleep.ts'
 import { classifyTaskMounts } from '#model/volumes/mounts.ts'
-import { pickSlotsByData } from '../homes/kept-mounts.ts'
 import { advanceCanary, fillCanary, stableServiceOf } from './canary.ts'
 import { maxChangesPerPass, type ChangeSet } from './change-set.ts'
-import { buildSlot, mostAdvancedTask, reconcileSlot } from './slot.ts'
+import { pickSlotsToRemove } from './scale-down.ts'
+import { buildSlot, reconcileSlot } from './slot.ts'
 import { needsNewTask } from './task-dirty.ts'
 import { createTask, removeTask, stopTask, vacateTask } from './task-lifecycle.ts'
 import { skipUnavailableSlots } from './unavailable-slots.ts'
@@ -209,53 +208,4 @@ function lowestFreeSlots(occupied: Slots, count: number): number[] {
     if (!occupied.has(slot)) free.push(slot)
   }
   return free
-}
-
-/**
- * Picks slots to scale down: those not running, then those on the fullest node, then the highest.
- * A service with local volumes has an order of its own.
- */
-function pickSlotsToRemove(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  occupied: Slots,
-  count: number,
-): number[] {
-  if (count <= 0) return []
-  const limit = Math.min(count, maxChangesPerPass)
-  const byData = pickSlotsByData(changeSet, service, { slots: [...occupied.keys()], count: limit })
-  if (byData !== null) return byData
-
-  const onNode = new Map<NodeId, number>()
-  const remaining = new Map([...occupied].map(([slot, tasks]) => [slot, mostAdvancedTask(tasks)]))
-  for (const task of remaining.values()) if (task?.node) add(onNode, task.node, 1)
-  const chosen: number[] = []
-  while (chosen.length < limit) {
-    const slot = leastValuableSlot(remaining, onNode)
-    if (slot === null) break
-    const task = remaining.get(slot)
-    if (task?.node) add(onNode, task.node, -1)
-    remaining.delete(slot)
-    chosen.push(slot)
-  }
-  return chosen
-}
-
-function leastValuableSlot(
-  slots: ReadonlyMap<number, TaskView | null>,
-  onNode: ReadonlyMap<NodeId, number>,
-): number | null {
-  let worst = { slot: -1, isRunning: true, nodeLoad: -1 }
-  for (const [slot, task] of slots) {
-    const isRunning = task?.state === 'running'
-    const nodeLoad = task?.node ? (onNode.get(task.node) ?? 0) : 0
-    const order =
-      Number(worst.isRunning) - Number(isRunning) || nodeLoad - worst.nodeLoad || slot - worst.slot
-    if (order > 0) worst = { slot, isRunning, nodeLoad }
-  }
-  return worst.slot < 0 ? null : worst.slot
-}
-
-function add(counts: Map<NodeId, number>, node: NodeId, by: number): void {
-  counts.set(node, (counts.get(node) ?? 0) + by)
 }

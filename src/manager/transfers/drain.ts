@@ -116,7 +116,9 @@ function moveGroup(pass: TransferPass, group: VolumeGroup): void {
   const isWaiting = earlier?.MaxBytes === MaxBytes && !isRetryDue(store, earlier)
   const Tried = isWaiting ? (earlier.Tried ?? []) : []
   const node = pickDestination(pass, group, Tried)
-  if ('reason' in node) return markStaying(store, group, isWaiting ? earlier : { Reason: node.reason })
+  if ('reason' in node) {
+    return markStaying(store, group, isWaiting ? earlier : { Reason: node.reason })
+  }
   const fields = { Id: generateId(store.random), To: node.id, StartedAt: store.timestamp, MaxBytes }
   for (const [volume, body] of startTransfer(group, { ...fields, Cause: 'drain' })) {
     store.volumes.replace(volume, withDrain(body, earlier && { ...earlier, Tried }))

@@ -12,6 +12,10 @@ export const readsSecret = (value: string): boolean =>
   validateTemplate(value) !== null &&
   validateTemplates({ Env: [`=${value}`] }) === null
 
+/** Whether a value is meant to read a secret, even if it is misspelled, as in `{{secrets "pw"}}`. */
+export const meansSecret = (value: string): boolean =>
+  readsSecret(value) || /\{\{[-\s]*(?:secret\s|secrets\s+["`])/i.test(value)
+
 /** Finds the secret that a template names. As in a config's template, the name is that of its target. */
 export const findSecret = (
   { Secrets = [] }: SecretUser,

@@ -39,6 +39,8 @@ export function startImages(
   const blobs = new ClusterBlobs(deps)
   scope.use(new BlobKeeper(blobs, deps))
   const catalog = () => store.view.catalog
-  const pushed = scope.use(new LoopbackRegistry({ ...deps, blobs, catalog, self: options.node.self }))
+  const pushed = scope.use(
+    new LoopbackRegistry({ ...deps, blobs, catalog, self: options.node.self }),
+  )
   return Object.assign(scope, { blobs, pushed })
 }

@@ -50,4 +50,3 @@ export const untrackedChain = (vips: readonly WaitingVip[]): NftTable['chains'] 
     rules: vips.map((vip) => `${matchSyn(vip)} notrack`),
   },
 })
-

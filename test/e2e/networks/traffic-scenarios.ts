@@ -174,7 +174,8 @@ export const trafficScenarios: readonly Scenario[] = [
         startEcho(fixture, 'pause-far', 1, ['--network=pause', ...on(second)]),
       ])) as [[EchoTask], [EchoTask], [EchoTask]]
       const clients = callers.flat()
-      const loop = 'until [ -e /tmp/stop ]; do echo "$(tcp pause 7 60 2>&1)"; sleep 0.1; done >/tmp/log'
+      const loop =
+        'until [ -e /tmp/stop ]; do echo "$(tcp pause 7 60 2>&1)"; sleep 0.1; done >/tmp/log'
       const responders = 'cut -d" " -f1 /tmp/log | sort -u'
       for (const client of clients) {
         await waitForOutput(client, 'tcp pause', `${old.hostname} ${client.address}`)

@@ -1,6 +1,6 @@
 // Names and values that Compose takes and the Swarm API refuses, rewritten so that the API takes them.
 import { quotedBraces, validateTemplate } from '#model/container-template.ts'
-import { readsSecret } from '#model/secrets/secret-variables.ts'
+import { meansSecret, readsSecret } from '#model/secrets/secret-variables.ts'
 import type { ComposeProject } from '../project.ts'
 import type { ComposeService } from '../schema/compose-file.ts'
 import { positionOf } from '../schema/shape.ts'
@@ -51,7 +51,7 @@ export function environmentTemplates(
     if (value === null) return name
     if (readsSecret(value)) return `${name}=${value}`
     const isValid = validateTemplate(value) === null
-    const isForSwarm = project.isSwarmCompatible || taskField.test(value)
+    const isForSwarm = project.isSwarmCompatible || taskField.test(value) || meansSecret(value)
     if (!value.includes('{{') || (isValid && (isForSwarm || bracesInString.test(value)))) {
       return `${name}=${value}`
     }

@@ -108,7 +108,10 @@ export class DockerImages {
       observer.onProgress(text.replace(local, image.replace(/@.*/, '')))
     const beforePull = () => trustLoopback(pushed, this.#calls, this.#deps.dockerd)
     try {
-      await this.#ensure({ image: local, registryAuth, beforePull }, { signal: observer.signal, onProgress })
+      await this.#ensure(
+        { image: local, registryAuth, beforePull },
+        { signal: observer.signal, onProgress },
+      )
       return local
     } catch (error) {
       if (isUnreachable(error) || observer.signal.aborted) throw error

@@ -30,6 +30,7 @@ test('a variable may read the secrets that its service lists, and the spec keeps
       /environment: .*secret other is not among .*: pw/,
     ],
     [{ environment: { A: '{{secret pw}}' } }, /the value of A is not a valid template/],
+    [{ environment: { A: '{{secrets "pw"}}' } }, /the value of A is not a valid template; /],
     [{ command: ['redis', '--pass={{secret "pw"}}'] }, /a command cannot read the secret pw/],
     [{ healthcheck: { test: 'ping {{ secret "pw" }}' } }, /a command cannot read the secret pw/],
     [{ hostname: '{{secret "pw"}}' }, /hostname: .*unknown field or function/],

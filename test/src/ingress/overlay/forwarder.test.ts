@@ -335,7 +335,7 @@ test('hashes both directions of a flow alike, and all fragments alike', () => {
 })
 
 /** A TCP segment from `local` to the virtual IP. The default flags are those of a SYN. */
-function segment(port: number, { flags = 0x02, data = '', from = local } = {}): TestPacket {
+function toVip(port: number, { flags = 0x02, data = '', from = local } = {}): TestPacket {
   const body = Buffer.concat([Buffer.alloc(20), Buffer.from(data)])
   body.writeUInt16BE(port, 0)
   body.set([0x50, flags], 12)
@@ -345,7 +345,7 @@ function segment(port: number, { flags = 0x02, data = '', from = local } = {}): 
 test('keeps one SYN of each connection to a waiting virtual IP, and hands it to the host afterwards', () => {
   const { fromBridge, setWaiting, written, drops } = setUp()
   setWaiting(vip)
-  for (const port of [1, 2, 1]) fromBridge(bridgeFrame(segment(port)))
+  for (const port of [1, 2, 1]) fromBridge(bridgeFrame(toVip(port)))
   setWaiting(vip, at(201))
   assert.deepEqual([written.length, drops()], [0, []])
 
@@ -353,23 +353,23 @@ test('keeps one SYN of each connection to a waiting virtual IP, and hands it to 
   setWaiting()
   assert.deepEqual(
     written,
-    [2, 1].map((port) => bridgeFrame(segment(port), bridgeMac, remoteMac)),
+    [2, 1].map((port) => bridgeFrame(toVip(port), bridgeMac, remoteMac)),
   )
 })
 
 test('keeps only bare SYNs of local containers, and only so many', () => {
   const { fromBridge, setWaiting, written } = setUp()
-  fromBridge(bridgeFrame(segment(1)))
+  fromBridge(bridgeFrame(toVip(1)))
   setWaiting(vip)
   for (const options of [{ flags: 0x12 }, { data: 'early' }, { from: remote }]) {
-    fromBridge(bridgeFrame(segment(1, options)))
+    fromBridge(bridgeFrame(toVip(1, options)))
   }
   fromBridge(bridgeFrame({ from: local, to: vip }))
   setWaiting()
   assert.equal(written.length, 0)
 
   setWaiting(vip)
-  for (let port = 0; port <= maxWaitingSyns; port++) fromBridge(bridgeFrame(segment(port)))
+  for (let port = 0; port <= maxWaitingSyns; port++) fromBridge(bridgeFrame(toVip(port)))
   setWaiting()
   assert.equal(written.length, maxWaitingSyns)
 })

@@ -155,3 +155,16 @@ test("a one-off without a command runs the service's own, unless it has another 
     [],
   ])
 })
+
+test("a one-off's variable may read a secret of its service, and other braces stay text", () => {
+  const cluster = new HomeCluster()
+  const Secrets = [cluster.putSecret('pw')]
+  cluster.addService('web', { TaskTemplate: { ContainerSpec: { Image: 'web', Secrets } } })
+
+  const Env = ['X={{secret "pw"}}', 'Y={{.Node.ID}}']
+  const { body } = cluster.service(cluster.addOneOff('web', { Env }))
+  assert.deepEqual(body.Spec.TaskTemplate.ContainerSpec.Env, [Env[0], 'Y={{"{{"}}.Node.ID}}'])
+  for (const value of ['{{secret "other"}}', '{{secrets "pw"}}']) {
+    assert.throws(() => cluster.addOneOff('web', { Env: [`X=${value}`] }), /invalid variable/)
+  }
+})

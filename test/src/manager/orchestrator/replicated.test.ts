@@ -102,6 +102,23 @@ test('removes a slot of the fullest node rather than the newest slot', () => {
   assert.deepEqual(slotsOf(cluster), [1, 2, 4])
 })
 
+test('scales down evenly across the branches of a spread preference', () => {
+  const cluster = new FakeCluster()
+  for (const [name, dc] of Object.entries({ n1: 'east', n2: 'east', n3: 'west' })) {
+    cluster.addNode(name, { labels: { dc } })
+  }
+  const Placement = { Preferences: [{ Spread: { SpreadDescriptor: 'node.labels.dc' } }] }
+  const TaskTemplate = { ContainerSpec: { Image: 'v1' }, Placement }
+  cluster.addService('web', { ...replicas(8), TaskTemplate })
+  cluster.converge()
+  const inWest = () => cluster.runnable.filter(({ node }) => node === idOf('n3')).length
+  for (const count of [6, 4, 2]) {
+    cluster.scale('web', count)
+    cluster.converge()
+    assert.deepEqual([cluster.runnable.length, inWest()], [count, count / 2])
+  }
+})
+
 test('removes the highest of otherwise equal slots', () => {
   const cluster = new FakeCluster()
   cluster.addNode('n1')

@@ -494,6 +494,22 @@ describe('a drain', () => {
   })
 })
 
+/** Options for a service with this volume that avoids a node. */
+function avoiding(node: string, volume: string): StatefulOptions {
+  const { TaskTemplate = assert.fail() } = statefulSpec({ mounts: [volumeMount(volume)] })
+  return {
+    TaskTemplate: { ...TaskTemplate, Placement: { Constraints: [`node.hostname!=${node}`] } },
+  }
+}
+
+const movesOf = (cluster: MovingCluster): string[] =>
+  transfersOf(cluster.catalog)
+    .map(
+      ({ transfer, volumes }) =>
+        `${volumes.map((it) => it.name).join()}>${cluster.nameOf(transfer.To)}`,
+    )
+    .sort()
+
 describe('the drain of a stack', () => {
   const Labels = { [namespaceLabel]: 'shop' }
 
@@ -504,17 +520,6 @@ describe('the drain of a stack', () => {
     cluster.deploy('cache', { Labels, mounts: [volumeMount('keys')], ...cache })
     assert.deepEqual(cluster.homes, ['data@b', 'keys@b'])
     return cluster
-  }
-
-  const movesOf = (cluster: MovingCluster): string[] =>
-    transfersOf(cluster.catalog)
-      .map(({ transfer, volumes }) => `${volumes.map((it) => it.name)}>${cluster.nameOf(transfer.To)}`)
-      .sort()
-
-  /** Options for a service with this volume that avoids a node. */
-  function avoiding(node: string, volume: string): StatefulOptions {
-    const { TaskTemplate = assert.fail() } = statefulSpec({ mounts: [volumeMount(volume)] })
-    return { TaskTemplate: { ...TaskTemplate, Placement: { Constraints: [`node.hostname!=${node}`] } } }
   }
 
   test('moves its volumes with one stop, to a node that fits all their tasks', () => {

@@ -78,9 +78,14 @@ test('with TLS, the registry has a certificate of the CA that it returns, and su
   assert.equal(source.enableTls().pem, pem)
   await assert.rejects(get(source, layerPath))
 
-  const { username, password } = JSON.parse(Buffer.from(source.registryAuth, 'base64url').toString())
+  const { username, password } = JSON.parse(
+    Buffer.from(source.registryAuth, 'base64url').toString(),
+  )
   const options = { ca: pem, auth: `${username}:${password}`, agent: false }
-  const [response] = await once(getHttps(`https://${registry}/v2/app/${layerPath}`, options), 'response')
+  const [response] = await once(
+    getHttps(`https://${registry}/v2/app/${layerPath}`, options),
+    'response',
+  )
   assert.equal(await text(response), 'own')
 })
 

@@ -84,7 +84,10 @@ test('links are planned from what exists, and foreign devices are left alone', (
       `link set veth1 alias ${bridge}`,
     ],
   )
-  const complete = [link(bridge, { mac: bridgeMac }), link(tap, { master: bridge, usesArp: false, isHairpin: true })]
+  const complete = [
+    link(bridge, { mac: bridgeMac }),
+    link(tap, { master: bridge, usesArp: false, isHairpin: true }),
+  ]
   assert.deepEqual(planLinks(wanted, complete), [])
 })
 

@@ -19,8 +19,14 @@ function starting(Labels: Record<string, string> = {}): FakeCluster {
   return cluster
 }
 
-function crash(cluster: FakeCluster): FakeCluster {
+/** Lets a restart delay pass, and the task start. */
+function recover(cluster: FakeCluster): void {
+  cluster.advance(6000)
   cluster.converge()
+}
+
+function crash(cluster: FakeCluster): FakeCluster {
+  recover(cluster)
   cluster.report(cluster.running[0] ?? assert.fail(), 'failed', 'it has ended', 'exited')
   cluster.pass()
   return cluster
@@ -32,7 +38,7 @@ const restartOf = (cluster: FakeCluster) => networksOf(cluster)[0]?.services[0]?
 test('a service restarts after a crash and in an update, until a task is ready', () => {
   const cluster = crash(starting())
   assert.ok(restartOf(cluster))
-  cluster.converge()
+  recover(cluster)
   assert.equal(restartOf(cluster), undefined)
 
   cluster.setImage('db', 'v2')
@@ -47,7 +53,12 @@ test('a first start, a stopped service, a crash loop and mesh.wait=false are no 
   const stopped = crash(starting())
   stopped.scale('db', 0)
   stopped.pass()
-  const cases = [starting(), stopped, crash(crash(starting())), crash(starting({ 'mesh.wait': 'false' }))]
+  const cases = [
+    starting(),
+    stopped,
+    crash(crash(starting())),
+    crash(starting({ 'mesh.wait': 'false' })),
+  ]
   assert.deepEqual(cases.map(restartOf), [undefined, undefined, undefined, undefined])
 })
 
@@ -66,19 +77,19 @@ test("the rules divert the SYNs of others, but not those of the service's own ta
   assert.deepEqual(divertedWith(new Set()), [])
 })
 
-test('callers wait for 30 s from the outage, and again from each new task', async () => {
+test('callers wait for 30 s from the outage, and again from each new task', () => {
   const [network = assert.fail()] = networksOf(crash(starting()))
   const at = (generation: number) => [
     { ...network, services: network.services.map((it) => ({ ...it, restart: { generation } })) },
   ]
   const clock = new FakeClock()
   let ends = 0
-  using periods = new RestartPeriods(clock, () => void ends++)
+  using periods = new RestartPeriods(clock, () => (ends += 1))
 
   assert.equal(periods.update(at(0)).size, 1)
-  await clock.advance(29_000)
+  clock.advance(29_000)
   assert.equal(periods.update(at(0)).size, 1)
-  await clock.advance(1000)
+  clock.advance(1000)
   assert.deepEqual([ends, periods.update(at(0)).size], [1, 0])
   assert.equal(periods.update(at(7)).size, 1)
 })

@@ -43,5 +43,8 @@ test('any other engine gets the CA, also in concurrent pulls', async () => {
 test('if the CA cannot be written, the error names the setting and the file', async () => {
   using root = newRoot()
   writeFileSync(join(root.path, 'etc'), '')
-  await assert.rejects(prepare(root.path, []), /insecure-registries.*127\.0\.0\.0\/8.*meshd-n1\.crt/)
+  await assert.rejects(
+    prepare(root.path, []),
+    /insecure-registries.*127\.0\.0\.0\/8.*meshd-n1\.crt/,
+  )
 })
