@@ -77,7 +77,11 @@ import {
 import { putData } from './secrets/rotate.ts'
 import { lazily, type ApiContext, type ApiHandler } from './server/api-context.ts'
 import type { RequestContext } from './server/request-context.ts'
-import { beginRestorePoint, inspectRestorePoint, rollBackData } from './restore-points/handlers.ts'
+import { deployStack } from './releases/deploy.ts'
+import { listReleases, showHistory, showProgress } from './releases/reports.ts'
+import { planRollback, rollBackStack } from './releases/rollback.ts'
+import { getTicket, refuseOldDeploy } from './releases/tickets.ts'
+import { inspectRestorePoint, rollBackData } from './restore-points/handlers.ts'
 import { runJob } from './services/jobs.ts'
 import {
   createService,
@@ -88,7 +92,6 @@ import {
   renewRegistryAuth,
   updateService,
 } from './services/services.ts'
-import { getTicket, redeemTicket } from './services/stack-tickets.ts'
 import { inspectTask, listTasks } from './services/tasks.ts'
 import { validateService } from './services/validate-service.ts'
 import {
@@ -178,8 +181,14 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'GET /tasks': ['reader', 'no-audit', listTasks],
   'GET /tasks/{}': [readerOr('deployer'), 'no-audit', inspectTask],
   'GET /tasks/{}/logs': [readerOr('deployer'), 'no-audit', taskLogs],
-  'GET /mesh/stacks/{}/ticket': ['deployer', 'no-audit', getTicket],
-  'POST /mesh/stacks/{}/ticket': ['deployer', 'audit', redeemTicket],
+  'GET /mesh/stacks/{}/ticket': ['deployer', 'no-audit', refuseOldDeploy],
+  'GET /mesh/releases': ['reader', 'no-audit', listReleases],
+  'GET /mesh/releases/{}': ['reader', 'no-audit', showHistory],
+  'GET /mesh/releases/{}/ticket': ['deployer', 'no-audit', getTicket],
+  'POST /mesh/releases/{}': ['deployer', 'audit', deployStack],
+  'GET /mesh/releases/{}/progress': ['deployer', 'no-audit', showProgress],
+  'GET /mesh/releases/{}/rollback': ['deployer', 'no-audit', planRollback],
+  'POST /mesh/releases/{}/rollback': ['deployer', 'audit', rollBackStack],
   'POST /mesh/services/validate': ['deployer', 'no-audit', validateService],
   'POST /mesh/networks/validate': ['deployer', 'no-audit', validateNetwork],
   'POST /mesh/networks/{}/isolation': ['deployer', 'audit', isolateNetwork],
@@ -269,7 +278,6 @@ const table: { readonly [Name in Exclude<EndpointName, EngineEndpoint>]: Row<Nam
   'POST /mesh/certificates/rotate-account': ['admin', 'audit', rotateAccount],
   'POST /mesh/certificates/{}/renew': ['deployer', 'audit', renewCertificate],
   'GET /mesh/restore-points/{}': ['deployer', 'no-audit', inspectRestorePoint],
-  'POST /mesh/restore-points/{}': ['deployer', 'audit', beginRestorePoint],
   'POST /mesh/restore-points/{}/rollback': ['deployer', 'audit', rollBackData],
   'GET /mesh/volumes': ['reader', 'no-audit', listVolumes],
   'GET /mesh/volumes/{}': [readerOr('deployer'), 'no-audit', inspectVolume],

@@ -7,6 +7,15 @@ import { namespaceLabel, type ServiceSpec } from './docker.ts'
  */
 export const dependsOnLabel = 'meshd.stack.depends-on'
 
+/** A condition of `depends_on`. Field names are stored. */
+export interface ServiceDependency {
+  /** The name in the cluster of the service to wait for. */
+  readonly service: string
+  readonly condition: 'service_started' | 'service_healthy' | 'service_completed_successfully'
+  /** Whether a failure of that service holds back the dependent service. */
+  readonly isRequired: boolean
+}
+
 type Named = Pick<ServiceSpec, 'Name' | 'Labels'>
 
 /** Returns the spec with the label for these services. */

@@ -318,8 +318,6 @@ export interface Task {
    * task. Null if it gave no answer that counts.
    */
   readonly OldAnswers?: Readonly<Record<string, ProbeStatus | null>>
-  /** Extension, which only a leader of 1.3 sets: a node of 1.3 keeps the task out of the routes. */
-  readonly IsWithheld?: true
   /** Extension: the task has `AnonymousVolumes`, and a spec that a rollback has restored. */
   readonly IsRollback?: true
   /** Extension: a request that a new task has failed, and that this old task is to answer for comparison. */
@@ -462,8 +460,13 @@ export interface Service {
    * tasks that rely on a guard which the spec removes. The API omits it.
    */
   readonly HeldRoutes?: Readonly<Record<string, string>>
-  /** Extension: its part in the `meshctl stack deploy` that has written it last. Any other client's write ends that. */
+  /** Extension: its part in an unfinished release. A change by hand ends that, unless it carries over. */
   readonly Deploy?: ServiceDeploy
+  /**
+   * Extension: why it is outside the set of its stack that serves, such as "release 4 went back". Its spec is
+   * then stopped, and it has no route and no published port.
+   */
+  readonly Inactive?: string
   /** The latest run of a job. Other services have none. */
   readonly JobStatus?: JobStatus
   /** Extension: it is the job of a `meshctl run`. */
@@ -562,9 +565,9 @@ export interface UpdateStatus {
 }
 
 /**
- * Where a service is in its deploy.
+ * Where a service is in its release, once its turn has come.
  *
- * - `updating`, and then `completed`: its update or its run.
+ * - `updating`, and then `completed`: its update or its run. It is `overdue` if its tasks do not come up.
  * - `failing`: that has failed, and its data is being compared. It then is `failed`, and has its former
  *   version unless it is a job; or it is `paused`, and waits for a person.
  * - `returning`: another service has failed, and its data is being compared. It then is `returned`, or it `stays`.
@@ -572,6 +575,7 @@ export interface UpdateStatus {
 export type DeployState =
   | 'updating'
   | 'completed'
+  | 'overdue'
   | 'failing'
   | 'failed'
   | 'paused'
@@ -579,27 +583,25 @@ export type DeployState =
   | 'returned'
   | 'stays'
 
-/** What `meshctl stack deploy` asks of the leader when it writes a service. */
-export interface DeployTerms {
-  /** Identifies the deploy. */
+/** A service's part in a release. */
+export interface ServiceDeploy {
+  /** The id of the release. */
   readonly ID: string
-  /** The number of services that the deploy writes. */
-  readonly Size: number
-  /** The service's file has a `failure_action`. */
+  readonly State: DeployState
+  /** When its turn came, by the leader's wall clock. */
+  readonly TurnAtMs?: number
+  /** A failure follows the `failure_action` of its spec. */
   readonly HasFailureAction?: true
-  /** The deploy has pruned services. They do not return, so those that it creates in their place keep running. */
-  readonly HasPruned?: true
   /** The names of the services whose update or run must complete before its new tasks start. */
   readonly StartsAfter?: readonly string[]
-  /** The names among `StartsAfter` whose tasks are replaced or run only once its own have stopped. */
+  /** The names of the services whose tasks are replaced or run only once its own have stopped. */
   readonly StopsBefore?: readonly string[]
-}
-
-/** A service's part in a deploy. */
-export interface ServiceDeploy extends DeployTerms {
-  readonly State: DeployState
-  /** The deploy has created the service. */
+  /** It did not serve before the release. */
   readonly IsNew?: true
+  /** The release leaves it out, and has stopped it early, because another service needs its data, port or route. */
+  readonly IsReplaced?: true
+  /** It takes the place of such a service, so it fails as an update does. */
+  readonly IsSuccessor?: true
   /** Its former version had run to its end, so a rollback would run it once more. */
   readonly HadEnded?: true
   /** The volumes and folders that its former version writes to. Absent if there are none. */

@@ -89,6 +89,8 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   service: [saved(reduceService), 'restored', serviceEvent, 'Services', 'bundled', 'audited'],
   task: [saved(reduceTask), 'omitted', taskEvent, 'Tasks', 'bundled', 'audited'],
   traffic: [saved(reduceTraffic), 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
+  'release-spec': ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
+  release: ['hidden', 'restored', 'no-events', 'unwatched', 'private', 'internal'],
   'restore-point': [
     saved(reduceRestorePoint),
     'omitted',
@@ -129,7 +131,6 @@ const table: Readonly<Record<CatalogKind, Columns>> = {
   'renewal-info': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   'node-preset': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'stack-deploy': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
-  'reserved-names': [saved(inFull), 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   user: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'audited'],
   'user-ca': ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],
   fence: ['hidden', 'omitted', 'no-events', 'unwatched', 'private', 'internal'],

@@ -26,6 +26,10 @@ const rows = {
     subjects: ['SERVICE'],
     meaning: 'A service is started on both sides, and the Swarm may lack what was written here',
   },
+  'by-hand': {
+    subjects: ['SERVICE'],
+    meaning: 'A rollback would undo a change that no release has made',
+  },
   calls: { subjects: ['NETWORK'], meaning: 'The isolation would refuse calls that work today' },
   changed: {
     subjects: ['SERVICE'],

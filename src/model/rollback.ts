@@ -3,14 +3,13 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { findMissingData } from './secrets/data-reference.ts'
 import { parseRfc3339 } from './formats/rfc3339.ts'
 import { previousSpecOf, serviceClaims, specBeforeRestart, withStopped } from './service.ts'
-import type { Service, ServiceSpec, UpdateStatus } from './docker.ts'
+import type { PortConfig, Service, ServiceSpec, UpdateStatus } from './docker.ts'
 import { overlayIdsOf } from './network.ts'
 import { isJob, jobStatusAfterChange } from './jobs/job.ts'
 import { isStopped } from './labels/service-labels.ts'
 import { publishPorts } from './published-ports.ts'
 import { repositoryOf } from './formats/image-reference.ts'
 import { afterRollback } from './service-deploy.ts'
-import { deployNumberOf, withDeployNumber } from './deploy-mark.ts'
 
 /** The service after the rollback with its claims, or the reason why it is not possible. */
 export type RollbackResult =
@@ -31,6 +30,12 @@ export interface RollbackRequest {
   readonly isManual: boolean
   /** The current spec has never worked, so a manual rollback drops it too. */
   readonly isUnproven?: boolean
+  /** The spec to return to in place of the previous one, as a release knows it. A job then does not run. */
+  readonly target?: ServiceSpec
+  /** Finds the id of the object that holds a claim, if the catalog alone does not tell. */
+  readonly holderOf?: (claim: string) => string | undefined
+  /** Ports of other services that this transaction frees. */
+  readonly freedPorts?: readonly PortConfig[]
 }
 
 /**
@@ -39,25 +44,26 @@ export interface RollbackRequest {
  */
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
   const { PreviousSpec: _a, UpdateStatus: _b, Amendment: _c, Stable, Deploy, ...rest } = service
-  const [target, PreviousSpec] = specsAfterRollback(service, request)
+  const [previous, PreviousSpec] = specsAfterRollback(service, request)
+  const target = request.target ?? previous
   if (target === undefined) return refused('there is no previous spec')
   const spec = withStopped(target, isStopped(service.Spec.Labels))
-  const { id, catalog, random, status } = request
+  const { id, catalog, random, status, freedPorts = [] } = request
   const obstacle = findRollbackObstacle(catalog, spec)
   if (obstacle !== null) return refused(obstacle)
 
   const { Ports = [], VirtualIPs } = service.Endpoint
-  const current = [...(Stable?.Ports ?? []), ...Ports]
+  const current = [...(Stable?.Ports ?? []), ...Ports, ...freedPorts]
   const wanted = spec.EndpointSpec?.Ports ?? []
   const published = publishPorts({ catalog, wanted, current, random })
   if (published.kind === 'refused') return published
   const { ports } = published
 
   const nowMs = parseRfc3339(status.StartedAt) ?? 0
+  const jobChange = { nowMs, isRollback: true, startsNoRun: request.target !== undefined }
   const body: Service = {
     ...rest,
-    // The mark stays, or `stack rollback` would take an earlier deploy for the last deploy.
-    Spec: withDeployNumber(spec, deployNumberOf(service.Spec)),
+    Spec: spec,
     ...(PreviousSpec && { PreviousSpec }),
     ...(status.Cause && afterRollback(Deploy)),
     Endpoint: {
@@ -67,12 +73,13 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
     },
     SpecVersion: { Index: catalog.index + 1 },
     ...(isJob(spec.Mode)
-      ? { JobStatus: jobStatusAfterChange(spec, service, { nowMs, isRollback: true }) }
+      ? { JobStatus: jobStatusAfterChange(spec, service, jobChange) }
       : { UpdateStatus: status }),
   }
 
   const claims = serviceClaims(body)
-  const taken = claims.find((claim) => (catalog.holder(claim)?.id ?? id) !== id)
+  const { holderOf = (claim) => catalog.holder(claim)?.id } = request
+  const taken = claims.find((claim) => (holderOf(claim) ?? id) !== id)
   if (taken !== undefined) return refused(`${taken} now belongs to another service`)
   return { kind: 'rolled-back', body, claims }
 }
@@ -94,14 +101,19 @@ function specsAfterRollback(
   return beforeRestart ? [beforeRestart, previous] : [previous, undefined]
 }
 
-/** Names a secret, config or network of a previous spec that was removed, or returns null. */
+/**
+ * Names a secret, config or network of a spec that was removed, or returns null.
+ *
+ * @param subject - What the sentence calls the spec.
+ */
 export function findRollbackObstacle(
   catalog: CatalogReader,
   { TaskTemplate }: ServiceSpec,
+  subject = 'the previous spec',
 ): string | null {
   const missing = findMissingData(catalog, TaskTemplate.ContainerSpec)
   if (missing !== undefined) {
-    return `the previous spec needs ${missing.kind} ${missing.name}, which was removed`
+    return `${subject} needs ${missing.kind} ${missing.name}, which was removed`
   }
   const removed = overlayIdsOf(TaskTemplate).find((one) => !catalog.get('network', one))
   return removed === undefined ? null : `network ${removed} was removed`

@@ -1,10 +1,10 @@
-// A service's part in the `meshctl stack deploy` that has written it last. Field names are stored.
+// A service's part in an unfinished release. Field names are stored.
 import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from './catalog-object.ts'
 import type { DeployState, Service, ServiceDeploy } from './docker.ts'
 import { serviceView, type ServiceView } from './service.ts'
 
-/** A service that a deploy has written last. */
+/** A service whose turn in a release has come. */
 export type DeployMember = ServiceView & { readonly body: { readonly Deploy: ServiceDeploy } }
 
 export const isDeployMember = (service: ServiceView | undefined): service is DeployMember =>
@@ -27,18 +27,9 @@ const failureStates: readonly DeployState[] = ['failing', 'failed', 'paused']
 export const hasFailedDeploy = (deploy: Pick<ServiceDeploy, 'State'> | undefined): boolean =>
   deploy !== undefined && failureStates.includes(deploy.State)
 
-const servicesByFailedDeploy = deployIndex(({ Deploy }) =>
-  hasFailedDeploy(Deploy) ? Deploy?.ID : undefined,
-)
-
-/** Lists the ids of the deploys in which a service has failed. */
-export const failedDeploysOf = (catalog: CatalogReader): string[] => [
-  ...catalog.keys(servicesByFailedDeploy),
-]
-
 /** Whether a service has yet to get its part in a deploy that goes back. */
 export const awaitsReturn = ({ State }: Pick<ServiceDeploy, 'State'>): boolean =>
-  State === 'updating' || State === 'completed'
+  State === 'updating' || State === 'completed' || State === 'overdue'
 
 /** Whether the leader is about to decide whether the service's former version may start. */
 export const isBeingChecked = (deploy: Pick<ServiceDeploy, 'State'> | undefined): boolean =>
@@ -48,10 +39,10 @@ export const isBeingChecked = (deploy: Pick<ServiceDeploy, 'State'> | undefined)
 export const lacksDigest = ({ State, Data, Digest }: ServiceDeploy): boolean =>
   State === 'updating' && Data !== undefined && Digest === undefined
 
-const unsettledServices = deployIndex(({ Deploy, HeldRoutes }) => {
+const unsettledServices = deployIndex(({ Deploy }) => {
   if (Deploy === undefined) return undefined
   const mayWait = Deploy.State === 'updating' && Deploy.StartsAfter !== undefined
-  const isUnsettled = mayWait || lacksDigest(Deploy) || isBeingChecked(Deploy) || HeldRoutes
+  const isUnsettled = mayWait || lacksDigest(Deploy) || isBeingChecked(Deploy)
   return isUnsettled ? 'unsettled' : undefined
 })
 
@@ -74,9 +65,7 @@ export const comparedMembersOf = (catalog: CatalogReader): DeployMember[] =>
 /** Returns a service's part in its deploy after an automatic rollback, or nothing if that was no part of the deploy. */
 export function afterRollback(deploy: ServiceDeploy | undefined): Pick<Service, 'Deploy'> {
   if (deploy === undefined) return {}
-  const { ID, Size, State } = deploy
-  if (State === 'returning') return { Deploy: { ID, Size, State: 'returned' } }
-  return State === 'updating' || State === 'failing'
-    ? { Deploy: { ID, Size, State: 'failed' } }
-    : {}
+  const { ID, State } = deploy
+  if (State === 'returning') return { Deploy: { ID, State: 'returned' } }
+  return State === 'updating' || State === 'failing' ? { Deploy: { ID, State: 'failed' } } : {}
 }

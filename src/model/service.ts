@@ -29,8 +29,14 @@ export const imageLabel = 'com.docker.stack.image'
 /** The label that lists the containers beside which a service may start, as `--accept` has named them. */
 export const acceptedWritersLabel = 'meshd.stack.accepted-writers'
 
-/** The label with the number of the last `meshctl stack deploy` that wrote a service. */
+/** The label with the number of the release that brought a spec. */
 export const deployLabel = 'meshd.stack.deploy'
+
+/** Returns the number of the release that brought a spec, or 0 if `meshctl stack deploy` did not write it. */
+export function releaseNumberOf(spec: ServiceSpec | undefined): number {
+  const number = spec?.Labels?.[deployLabel] ?? ''
+  return /^\d{1,9}$/.test(number) ? Number(number) : 0
+}
 
 /** A service of the catalog, with Swarm's defaults filled in and its labels parsed. */
 export interface ServiceView extends ObjectVersion {
@@ -143,9 +149,17 @@ export const servingOf = (service: ServiceView): ServiceView =>
 export const stackOfService = (service: ServiceView): string | undefined =>
   servingOf(service).labels[namespaceLabel] || undefined
 
+const servicesByStack: CatalogIndex = {
+  kind: 'service',
+  keyOf: (object) => {
+    const service = serviceView(object)
+    return service.body.OneOff === undefined ? stackOfService(service) : undefined
+  },
+}
+
 /** Lists the services of a stack. */
 export const servicesInStack = (catalog: CatalogReader, stack: string): ServiceView[] =>
-  servicesOf(catalog).filter((service) => stackOfService(service) === stack)
+  catalog.lookup(servicesByStack, stack).map(serviceView)
 
 /** Returns the service with this name or id, or else the services of the stack with this name. */
 export function servicesNamed(catalog: CatalogReader, name: string): ServiceView[] {
@@ -343,6 +357,13 @@ export function validateServiceName(name: string): string | null {
   if (name.length > maxNameLength) return `name must be ${maxNameLength} characters or fewer`
   if (namePattern.test(name)) return null
   return `name ${JSON.stringify(name)} must be letters and digits, with - and _ between them`
+}
+
+/** Takes a service out of the set that serves; see `Service.Inactive`. */
+export function asInactive(service: Service, Inactive: string): Service {
+  const { UpdateStatus: _a, Amendment: _b, Stable: _c, HeldRoutes: _d, ...body } = service
+  const { Ports: _closed, ...Endpoint } = service.Endpoint
+  return { ...body, Spec: withStopped(service.Spec, true), Endpoint, Inactive }
 }
 
 const isClaimed = (port: PortConfig): boolean =>

@@ -96,12 +96,6 @@ function isTree(entries: readonly ShippedEntry[]): boolean {
   return true
 }
 
-/** Whether a node of meshd 1.3 can unpack these entries. */
-export const suitsRelease13 = (entries: readonly ShippedEntry[]): boolean =>
-  entries.length <= 2000 &&
-  entries.reduce((sum, { data }) => sum + (data?.length ?? 0), 0) <= 8 * 1024 * 1024 &&
-  entries.every(({ mode, path }) => mode !== linkMode && path.every((it) => typeof it === 'string'))
-
 /** A key is the hash of the only content that it encrypts, so it needs no nonce. */
 const cipher = { name: 'AES-GCM', iv: new Uint8Array(12) }
 

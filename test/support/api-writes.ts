@@ -18,10 +18,11 @@ import { withStoredCount } from '#api/traffic/replicas.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nameClaim, newObject, putChange } from '#model/catalog-object.ts'
-import type { DeployTerms, NetworkSpec, ServiceSpec } from '#model/docker.ts'
+import type { NetworkSpec, ServiceSpec } from '#model/docker.ts'
 import { predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ServiceView } from '#model/service.ts'
+import { noteChangeByHand } from '#model/releases/by-hand.ts'
+import { serviceById, serviceByName, type ServiceView } from '#model/service.ts'
 import { withRegistryAuth } from '#api/services/registry-auth.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 
@@ -41,29 +42,15 @@ export function viewOfCatalog(catalog: CatalogReader): ClusterView {
 }
 
 /** Returns the changes of `POST /services/create`. */
-export function createService(
-  state: HandlerState,
-  id: string,
-  spec: ServiceSpec,
-  terms?: DeployTerms,
-): Change[] {
-  const context = { ...draftContextOf(state), terms }
-  return storeService(state, id, draftService(readSpec(state, spec), context))
+export function createService(state: HandlerState, id: string, spec: ServiceSpec): Change[] {
+  return storeService(state, id, draftService(readSpec(state, spec), draftContextOf(state)))
 }
 
 /** Returns the changes of `POST /services/{id}/update`. */
-export function updateService(
-  state: HandlerState,
-  old: ServiceView,
-  spec: ServiceSpec,
-  terms?: DeployTerms,
-): Change[] {
+export function updateService(state: HandlerState, old: ServiceView, spec: ServiceSpec): Change[] {
   const { view, nowMs } = state
   const counted = withStoredCount(view.catalog, old, readSpec(state, spec), nowMs)
-  const draft = draftUpdate(findService(view, old.id), counted.spec, {
-    ...draftContextOf(state),
-    terms,
-  })
+  const draft = draftUpdate(findService(view, old.id), counted.spec, draftContextOf(state))
   return storeService(state, old.id, draft)
 }
 
@@ -75,6 +62,22 @@ export function rollBackService(state: HandlerState, id: string): Change[] {
 /** Returns the changes of `POST /services/{id}/update?restart=true`. */
 export function restartService(state: HandlerState, id: string): Change[] {
   return storeService(state, id, draftRestart(findService(state.view, id), draftContextOf(state)))
+}
+
+/** Returns a spec as a release stores it, after the checks of a create or an update. */
+export function checkReleasedSpec(state: HandlerState, spec: ServiceSpec): ServiceSpec {
+  const { view, nowMs } = state
+  const old = serviceByName(view.catalog, spec.Name)
+  const context = { ...draftContextOf(state), isRelease: true }
+  const read = readSpec(state, spec)
+  const draft = old
+    ? draftUpdate(
+        findService(view, old.id),
+        withStoredCount(view.catalog, old, read, nowMs).spec,
+        context,
+      )
+    : draftService(read, context)
+  return viewOfDraft('checked', draft).body.Spec
 }
 
 /** Returns the change with which `POST /networks/create` stores a network. */
@@ -102,5 +105,10 @@ function storeService({ view }: HandlerState, id: string, draft: ServiceDraft): 
   const attached = attachService(viewOfDraft(id, draft), view)
   const object = { kind: 'service', id, ...attached.draft }
   const write = putChange(object, view.catalog.get('service', id)?.version)
-  return [write, ...attached.changes, ...checkReferences(object, view)]
+  const inRelease = noteChangeByHand(
+    view.catalog,
+    serviceById(view.catalog, id),
+    viewOfDraft(id, draft).body,
+  )
+  return [write, ...inRelease, ...attached.changes, ...checkReferences(object, view)]
 }

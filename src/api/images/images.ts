@@ -13,7 +13,7 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { ambiguous, badRequest, conflict, notFound } from '../server/api-error.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { closingSignal, sendList } from '../server/streaming.ts'
-import { registryAuthOf } from '../services/registry-auth.ts'
+import { authHeaderOf, registryAuthOf } from '../services/registry-auth.ts'
 
 /**
  * `GET /mesh/images`: the pushed images. With `copies`, it also asks the other managers what they
@@ -63,7 +63,7 @@ export const readExposedPorts: ApiHandler<'POST /mesh/images/{*}/ports'> = async
   if (problem !== null) throw badRequest(`invalid image reference: ${problem}`)
   requireVisibleImage(context, request)
   const pull = queryFlag(query, 'pull')
-    ? { registryAuth: registryAuthOf(req), signal: closingSignal(req, res) }
+    ? { registryAuth: registryAuthOf(authHeaderOf(req)), signal: closingSignal(req, res) }
     : undefined
   const Ports = await context.deps.exposedPorts(reference, pull).catch((error: unknown) => {
     throw error instanceof MeshError ? conflict(describeFault(error)) : error

@@ -1,4 +1,4 @@
-// Handlers for `/mesh/restore-points`. The parameter is the name of a stack, or the id of a service.
+// Handlers for `/mesh/restore-points`. The parameter is the id of a service. A stack's data returns by a release.
 import { z } from 'zod'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { changedFixedFields } from '#model/cluster/free-fields.ts'
@@ -8,73 +8,30 @@ import {
   findReturnObstacle,
   specAtRestorePoint,
 } from '#model/data-rollback.ts'
-import type { ClusterView } from '#model/observed.ts'
-import type { RestorePointReport } from '#model/responses/restore-points.ts'
-import { namespaceLabel } from '#model/docker.ts'
-import { serviceById, serviceByName, servicesInStack, type ServiceView } from '#model/service.ts'
-import { isNodeLost, repositoriesFor } from '#model/volumes/copies.ts'
-import {
-  homesOf,
-  promoteRestorePoint,
-  restorePointOf,
-  servicesOfOwner,
-  type RestorePoint,
-} from '#model/volumes/restore-point.ts'
-import { findUncopiedData } from '#model/volumes/uncopied-data.ts'
-import { volumeById, volumesNamed } from '#model/volumes/volume.ts'
+import { noteChangeByHand } from '#model/releases/by-hand.ts'
+import { serviceById, servicesInStack, type ServiceView } from '#model/service.ts'
+import { promoteRestorePoint, type RestorePoint } from '#model/volumes/restore-point.ts'
+import { outdatedClient } from '../releases/tickets.ts'
 import { retryOnContention, type ApiHandler } from '../server/api-context.ts'
 import { conflict, missing } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
-import { checkFence } from '../server/deploy-fence.ts'
 import { releaserRefusal, releaserScopeOf } from '../server/releaser-scope.ts'
-import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { withoutServiceAuth } from '../services/registry-auth.ts'
-import { renderSpec } from '../services/render-service.ts'
-import { nameOfNode } from '../volumes/lookup.ts'
-import { beginForDeploy } from '../services/begin-restore-point.ts'
+import { sendJson, type RequestContext } from '../server/request-context.ts'
+import { checkDataRollback, reportFor } from './report.ts'
 
-const beginSchema = z.object({
-  Deploy: z.int().nonnegative(),
-  IsOptional: z.boolean().optional(),
-})
-
-/** `POST /mesh/restore-points/{stack}`: begins the restore point of a deploy. The response is null without data. */
-export const beginRestorePoint: ApiHandler<'POST /mesh/restore-points/{}'> = async (
-  context,
-  request,
-) => {
-  const { clock, random } = context.deps
-  const stack = request.reference
-  const wanted = await decodeBody(request, beginSchema, 'restore point')
-  const isBegun = await retryOnContention(context, async (view) => {
-    if (!isVisible(view.catalog, request)) return false
-    const Labels = { [namespaceLabel]: stack }
-    const fence = checkFence(view.catalog, request.query.get('fence'), { Labels })
-    const changes = beginForDeploy({ view, nowMs: clock.nowMs(), random }, stack, wanted)
-    if (changes.length > 0) await context.write([...changes, ...fence])
-    return changes.length > 0 || restorePointOf(view.catalog, stack)?.Deploy === wanted.Deploy
-  })
-
-  const view = context.localView()
-  const point = isBegun ? restorePointOf(view.catalog, stack) : undefined
-  sendJson(request, 200, point ? reportOf(view, stack, point, clock.nowMs()) : null)
-}
-
-/** `GET /mesh/restore-points/{owner}`: the one that a rollback would use, or with `current` that of the last deploy. */
+/** `GET /mesh/restore-points/{service}`: the one that a rollback would use. */
 export const inspectRestorePoint: ApiHandler<'GET /mesh/restore-points/{}'> = async (
   context,
   request,
 ) => {
   const view = await context.linearizableView()
-  const point = findRestorePoint(view.catalog, request)
-  const report = reportOf(view, request.reference, point, context.deps.clock.nowMs())
-  const isReleaser = releaserScopeOf(view.catalog, request.caller) !== null
-  const OtherUsers = isReleaser ? [] : otherUsersOf(view.catalog, request.reference, point)
-  sendJson(request, 200, { ...report, ...(OtherUsers.length > 0 && { OtherUsers }) })
+  const { service, point } = findRestorePoint(view.catalog, request)
+  const nowMs = context.deps.clock.nowMs()
+  sendJson(request, 200, reportFor({ view, caller: request.caller, nowMs }, service.id, point))
 }
 
 /**
- * `POST /mesh/restore-points/{owner}/rollback`: begins to return the specs and the data. The body has the id
+ * `POST /mesh/restore-points/{service}/rollback`: begins to return the spec and the data. The body has the id
  * of the restore point that the operator has confirmed.
  */
 export const rollBackData: ApiHandler<'POST /mesh/restore-points/{}/rollback'> = async (
@@ -82,12 +39,11 @@ export const rollBackData: ApiHandler<'POST /mesh/restore-points/{}/rollback'> =
   request,
 ) => {
   const { clock, random } = context.deps
-  const owner = request.reference
   const { ID } = await decodeBody(request, z.object({ ID: z.string() }), 'rollback')
 
   await retryOnContention(context, async (view) => {
     const { catalog } = view
-    const point = findRestorePoint(catalog, request)
+    const { service, point } = findRestorePoint(catalog, request)
     if (point.Id !== ID || (point.Phase !== 'ready' && point.Phase !== 'failed')) {
       throw conflict(
         'the restore point has changed while this command ran',
@@ -96,117 +52,37 @@ export const rollBackData: ApiHandler<'POST /mesh/restore-points/{}/rollback'> =
       )
     }
 
-    const services = servicesOfOwner(catalog, owner, point)
-    checkReleaser(catalog, request, point, services)
+    const { Spec } = service.body
+    const [field] = changedFixedFields(Spec, specAtRestorePoint(point, service) ?? Spec)
+    if (field && releaserScopeOf(catalog, request.caller) !== null) {
+      const hint = 'ask an admin or a deployer to roll it back'
+      throw releaserRefusal(`roll back ${service.name}`, `that would change ${field}`, hint)
+    }
+    checkDataRollback(view, request.caller, point)
+
     const nowMs = clock.nowMs()
-    const lost = homesOf(point).find((home) => isNodeLost(view, home))
-    const obstacle = lost
-      ? `${nameOfNode(view, lost)} is down`
-      : findReturnObstacle(point, services, { catalog, random, nowMs })
+    const obstacle = findReturnObstacle(point, [service], { catalog, random, nowMs })
     if (obstacle !== null) throw conflict('nothing was rolled back', obstacle)
-    await context.write(promoteRestorePoint(catalog, owner, beginRollback(catalog, point, nowMs)))
+    await context.write([
+      ...promoteRestorePoint(catalog, service.id, beginRollback(point, nowMs)),
+      ...noteChangeByHand(catalog, service, null),
+    ])
   })
   sendJson(request, 200, { Warnings: null })
 }
 
-/** Whether the owner has services, and the caller may see them. */
-function isVisible(catalog: CatalogReader, { reference, caller }: RequestContext): boolean {
-  const service = servicesInStack(catalog, reference)[0] ?? serviceById(catalog, reference)
-  return (
-    service !== undefined && (releaserScopeOf(catalog, caller)?.owns(service.body.Spec) ?? true)
-  )
-}
-
-function findRestorePoint(catalog: CatalogReader, request: RequestContext): RestorePoint {
-  const find = queryFlag(request.query, 'current') ? restorePointOf : chooseRestorePoint
-  const point = find(catalog, request.reference)
-  if (point === undefined || !isVisible(catalog, request)) {
-    throw missing(`${request.reference} has no restore point`)
-  }
-  return point
-}
-
-/** Refuses a releaser's rollback that would undo a deployer's change, or replace data beyond its own services. */
-function checkReleaser(
+function findRestorePoint(
   catalog: CatalogReader,
-  { caller }: RequestContext,
-  point: RestorePoint,
-  services: readonly ServiceView[],
-): void {
-  const scope = releaserScopeOf(catalog, caller)
-  if (scope === null) return
-  const hint = 'ask an admin or a deployer to roll it back'
+  { reference, caller }: RequestContext,
+): { readonly service: ServiceView; readonly point: RestorePoint } {
+  const isVisible = ({ body }: ServiceView): boolean =>
+    releaserScopeOf(catalog, caller)?.owns(body.Spec) ?? true
+  // This is the first request of `stack rollback` in meshctl 1.4.
+  if (servicesInStack(catalog, reference).some(isVisible)) throw outdatedClient()
 
-  for (const service of services) {
-    const { Spec } = service.body
-    const [field] = changedFixedFields(Spec, specAtRestorePoint(point, service) ?? Spec)
-    if (field) {
-      throw releaserRefusal(`roll back ${service.name}`, `that would change ${field}`, hint)
-    }
-  }
-
-  const released = scope.services
-    .filter(({ body }) => scope.mayRelease(body.Spec))
-    .map(({ name }) => name)
-  for (const { Name } of point.Volumes) {
-    const users = volumesNamed(catalog, Name).flatMap(({ body }) => body.Services)
-    if (users.some((name) => !released.includes(name) && serviceByName(catalog, name))) {
-      throw releaserRefusal(
-        `roll back ${Name}`,
-        'a service that it may not change uses that data',
-        hint,
-      )
-    }
-  }
-}
-
-/** Names the services of others that use a restore point's volumes. */
-function otherUsersOf(catalog: CatalogReader, owner: string, point: RestorePoint): string[] {
-  const own = new Set(servicesOfOwner(catalog, owner, point).map(({ name }) => name))
-  const users = point.Volumes.flatMap(({ ID }) => volumeById(catalog, ID)?.body.Services ?? [])
-  return [...new Set(users).difference(own)].filter((name) => serviceByName(catalog, name))
-}
-
-function reportOf(
-  view: ClusterView,
-  owner: string,
-  point: RestorePoint,
-  nowMs: number,
-): RestorePointReport {
-  const { Id: ID, Phase, FinishedAtMs, Obstacle, Rollback } = point
-  const services = servicesOfOwner(view.catalog, owner, point)
-  const specs = services.flatMap((service) => {
-    const Spec = Phase === 'ready' ? specAtRestorePoint(point, service) : null
-    return Spec === null ? [] : renderSpec(withoutServiceAuth({ ...service.body, Spec }).Spec, view)
-  })
-
-  // A skipped restore point lacks all its volumes.
-  const isSkipped = Phase === 'skipped'
-  const lost = isSkipped && Obstacle ? point.Volumes.map(({ Name }) => ({ Name, ...Obstacle })) : []
-  const copied = isSkipped ? [] : point.Volumes
-  const uncopied = Phase === 'ready' ? findUncopiedData(view.catalog, services, point) : []
-  const Reason = 'the version before did not write to it'
-  const added = uncopied.map((Name) => ({ Name, Reason, IsExcluded: true as const }))
-  const Omitted = [...point.Omitted, ...lost, ...added].map((it) => {
-    const atMs = lastBackupAtMs(view, it.Name)
-    return atMs === null ? it : { ...it, BackupAgeMs: Math.max(0, nowMs - atMs) }
-  })
-
-  return {
-    ID,
-    Phase,
-    ...(FinishedAtMs !== undefined && { AgeMs: Math.max(0, nowMs - FinishedAtMs) }),
-    Volumes: copied.map(({ Name, Home }) => ({ Name, Node: nameOfNode(view, Home) })),
-    Omitted,
-    Specs: specs,
-    ...(Obstacle && { Obstacle }),
-    ...(Rollback && { SetAside: Rollback.Folder }),
-  }
-}
-
-function lastBackupAtMs(view: ClusterView, name: string): number | null {
-  const times = volumesNamed(view.catalog, name)
-    .flatMap((volume) => repositoriesFor(view, volume))
-    .flatMap(({ Backups }) => Backups.map(({ AtMs }) => AtMs))
-  return times.length === 0 ? null : Math.max(...times)
+  const service = serviceById(catalog, reference)
+  const point = service && isVisible(service) ? chooseRestorePoint(catalog, service.id) : undefined
+  if (service === undefined || point === undefined)
+    throw missing(`${reference} has no restore point`)
+  return { service, point }
 }

@@ -6,12 +6,15 @@ import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nameClaim, toJson } from '#model/catalog-object.ts'
 import {
+  dataBytesOf,
   dataKinds,
   dataNameKind,
   maxDataBytes,
+  maxTotalDataBytes,
   touchName,
   validateDataName,
   versionsByName,
+  versionsOf,
   type DataKind,
   type DataObject,
   type DataSpec,
@@ -27,11 +30,6 @@ import { dataNameError } from '../server/swarm-errors.ts'
  * still fits into one Raft entry.
  */
 const maxLabelBytes = 256 * 1024
-/**
- * Limit on the data of all secrets and configs together. Every manager holds all data in memory and
- * writes it to each Raft snapshot.
- */
-const maxTotalBytes = 64 * 1024 * 1024
 
 /**
  * Validates Base64 text. Like Go's decoder, it skips line breaks. The result is canonical, so it
@@ -98,6 +96,8 @@ interface DataDraftContext {
   readonly random: Random
   /** The version that the new one follows. Undefined for a new name. */
   readonly current?: DataView | undefined
+  /** A next version is not current yet; see `DataObject.IsStaged`. */
+  readonly isStaged?: boolean
 }
 
 /**
@@ -113,7 +113,9 @@ export function draftVersion(spec: DataSpec, context: DataDraftContext): DataDra
   checkSize(kind, spec, catalog)
   const id = generateId(random)
   const body: DataObject =
-    current === undefined ? { Spec: spec, NameID: id, Revision: 1 } : nextVersion(current, spec)
+    current === undefined
+      ? { Spec: spec, NameID: id, Revision: 1 }
+      : nextVersion(current, spec, context)
   const claims = [`version/${body.NameID}/${body.Revision}`]
   const name = { kind: dataNameKind, id, claims: [nameClaim(kind, spec.Name)], body: {} }
   const changes: Change[] = [
@@ -123,8 +125,18 @@ export function draftVersion(spec: DataSpec, context: DataDraftContext): DataDra
   return { id, revision: body.Revision, changes }
 }
 
-function nextVersion({ name, body }: DataView, spec: DataSpec): DataObject {
-  return { Spec: { ...spec, Name: name }, NameID: body.NameID, Revision: body.Revision + 1 }
+function nextVersion(
+  current: DataView,
+  spec: DataSpec,
+  { catalog, isStaged }: DataDraftContext,
+): DataObject {
+  const revisions = versionsOf(catalog, current).map(({ body }) => body.Revision)
+  return {
+    Spec: { ...spec, Name: current.name },
+    NameID: current.body.NameID,
+    Revision: Math.max(...revisions) + 1,
+    ...(isStaged && { IsStaged: true }),
+  }
 }
 
 /** Builds the change that replaces the labels of a version. */
@@ -134,10 +146,8 @@ export function relabel(version: DataView, { Labels = {} }: DataSpec, ifVersion:
   return { kind: 'update', object: { kind, id, claims, body }, ifVersion }
 }
 
-const sizeOf = ({ Data = '' }: DataSpec): number => Buffer.byteLength(Data, 'base64')
-
 function checkSize(kind: DataKind, spec: DataSpec, catalog: CatalogReader): void {
-  const bytes = sizeOf(spec)
+  const bytes = dataBytesOf(spec)
   if (bytes === 0 || bytes > maxDataBytes[kind]) {
     throw invalid(
       `${kind} data must be larger than 0 and less than ${maxDataBytes[kind] + 1} bytes`,
@@ -146,9 +156,10 @@ function checkSize(kind: DataKind, spec: DataSpec, catalog: CatalogReader): void
     )
   }
   const stored = dataKinds.flatMap((each) => [...versionsByName(catalog, each).values()].flat())
-  if (stored.reduce((sum, { body }) => sum + sizeOf(body.Spec), bytes) <= maxTotalBytes) return
+  if (stored.reduce((sum, { body }) => sum + dataBytesOf(body.Spec), bytes) <= maxTotalDataBytes)
+    return
   throw tooLarge(
-    `the secrets and configs of a cluster are limited to ${maxTotalBytes >> 20} MB in total`,
+    `the secrets and configs of a cluster are limited to ${maxTotalDataBytes >> 20} MB in total`,
     'remove unused ones, or put large data in the image or in a volume',
   )
 }

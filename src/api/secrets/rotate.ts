@@ -9,6 +9,7 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import {
   dataByName,
+  touchName,
   versionsOf,
   type DataKind,
   type DataSpec,
@@ -22,7 +23,6 @@ import { servicesRollingBackTo, servicesUsing } from '#model/secret-users.ts'
 import { releaserScopeOf } from '../server/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decodeBody } from '../server/decode.ts'
-import { checkFence } from '../server/deploy-fence.ts'
 import type { Caller } from '../server/deps.ts'
 import { asStored, findService } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
@@ -32,13 +32,13 @@ import { draftUpdate } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
-import { lacksBlob, replicateCopy, requireCopyVersion } from './shipped-copies.ts'
+import { lacksBlob, replicateCopy } from './shipped-copies.ts'
 import { keptDataWarning } from '../traffic/canary-changes.ts'
 
 const putSchema = z.strictObject({
   Spec: z.unknown(),
   DryRun: z.boolean().exactOptional(),
-  SkipServices: z.array(z.string()).exactOptional(),
+  DeployedServices: z.array(z.string()).exactOptional(),
 })
 
 interface PutPlan extends DataDraft {
@@ -47,12 +47,14 @@ interface PutPlan extends DataDraft {
   readonly name: string
   /** The versions that are not current once the changes are written. */
   readonly former: readonly DataView[]
+  /** Whether the version exists already. */
+  readonly isStored: boolean
 }
 
 /**
  * `POST /mesh/secrets/put`: makes the current version of a name match a spec, and then updates the
  * services that use another version. Each service is a transaction of its own, so repeating an
- * interrupted request updates the rest.
+ * interrupted request updates the rest. A deploy only stages the version, and its release does the rest.
  */
 export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   kind,
@@ -61,21 +63,23 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
 ) => {
   context.requireManager()
   const body = await decodeBody(request, putSchema, 'request')
-  const { DryRun: isDryRun = false, SkipServices: skipped = [] } = body
+  const { DryRun: isDryRun = false, DeployedServices: skipped = [] } = body
+  const isStaged = body.DeployedServices !== undefined
   const spec = decodeDataSpec(kind, body.Spec).value
   const { caller } = request
 
-  const { outcome, id, name, revision, former } = await retryOnContention(context, async (view) => {
-    checkReleaserPut(context, view, { caller, kind, spec })
-    await requireCopyVersion(view.catalog, spec)
-    const plan = planPut(context, view.catalog, kind, spec)
-    const fence = checkFence(view.catalog, request.query.get('fence'), spec)
-    if (isDryRun || plan.changes.length === 0) return plan
+  const { outcome, id, name, revision, former, isStored } = await retryOnContention(
+    context,
+    async (view) => {
+      checkReleaserPut(context, view, { caller, kind, spec })
+      const plan = planPut(context, view.catalog, spec, { kind, isStaged })
+      if (isDryRun || plan.changes.length === 0) return plan
 
-    await replicateCopy(context, spec, closingSignal(request.req, request.res))
-    await context.write([...plan.changes, ...fence])
-    return plan
-  })
+      await replicateCopy(context, spec, closingSignal(request.req, request.res))
+      await context.write(plan.changes)
+      return plan
+    },
+  )
 
   const { catalog } = context.localView()
   const scope = releaserScopeOf(catalog, caller)
@@ -86,15 +90,14 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
   const Errors: string[] = []
   for (const service of users) {
     try {
-      if (!isDryRun) await moveService(context, caller, service.id, { kind, name })
+      if (!isDryRun && !isStaged) await moveService(context, caller, service.id, { kind, name })
       Services.push(service.name)
     } catch (error) {
       Errors.push(`service ${service.name} was not updated: ${describeFault(error)}`)
     }
   }
 
-  const isStored = !isDryRun || outcome === 'relabelled' || outcome === 'unchanged'
-  const version = { ID: isStored ? id : '', Name: name, Revision: revision }
+  const version = { ID: isStored || !isDryRun ? id : '', Name: name, Revision: revision }
   const Warnings = servicesKeeping(catalog, former, users)
     .filter(isMoved)
     .map((service) => keptDataWarning(service, { kind, name }))
@@ -152,22 +155,53 @@ const beginsCanary = (service: ServiceView): boolean =>
 function planPut(
   context: ApiContext,
   catalog: CatalogReader,
-  kind: DataKind,
   spec: DataSpec,
+  { kind, isStaged }: { readonly kind: DataKind; readonly isStaged: boolean },
 ): PutPlan {
   const current = dataByName(catalog, kind, spec.Name)
   const versions = current === undefined ? [] : versionsOf(catalog, current)
   const name = current?.name ?? spec.Name
   if (current === undefined || !hasSameContent(current.body.Spec, spec)) {
-    const draft = draftVersion(spec, { kind, catalog, random: context.deps.random, current })
+    // The same files get the same version, so that they change no service of a release that is going on.
+    const staged = versions.find(
+      ({ body }) => isStaged && body.IsStaged && hasSameContent(body.Spec, spec),
+    )
+    if (current && staged && staged.body.Revision > current.body.Revision) {
+      const changes = [touchName(staged), relabel(staged, spec, staged.object.version)]
+      const former = versions.filter((it) => it !== staged)
+      return {
+        id: staged.id,
+        name,
+        revision: staged.body.Revision,
+        outcome: 'rotated',
+        former,
+        changes,
+        isStored: true,
+      }
+    }
+
+    const draft = draftVersion(spec, {
+      kind,
+      catalog,
+      random: context.deps.random,
+      current,
+      isStaged,
+    })
     return {
       ...draft,
+      isStored: false,
       name,
       outcome: current === undefined ? 'created' : 'rotated',
       former: versions,
     }
   }
-  const kept = { id: current.id, name, revision: current.body.Revision, former: versions.slice(1) }
+  const kept = {
+    id: current.id,
+    name,
+    revision: current.body.Revision,
+    former: versions.slice(1),
+    isStored: true,
+  }
   return jsonEqual(current.body.Spec.Labels, spec.Labels)
     ? { ...kept, outcome: 'unchanged', changes: [] }
     : { ...kept, outcome: 'relabelled', changes: [relabel(current, spec, current.object.version)] }

@@ -1,26 +1,9 @@
 // What the API does before it stores the secret of a `./` mount's copy.
 import { describeFault } from '#mesh/base/mesh-error.ts'
-import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { shippedPathLabel, type DataSpec } from '#model/secrets/data-object.ts'
 import { storedCopyOf } from '#model/secrets/stored-copy.ts'
-import { suitsRelease13, unpackFiles } from '#wire/shipped-files.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict, unavailable } from '../server/api-error.ts'
-import { requireVersion } from '../server/version-guards.ts'
-
-/**
- * Checks that every node can unpack a copy.
- *
- * @throws ApiError 409 otherwise.
- */
-export async function requireCopyVersion(catalog: CatalogReader, spec: DataSpec): Promise<void> {
-  const path = spec.Labels?.[shippedPathLabel]
-  if (path === undefined || nodesOlderThan(catalog, '1.4').length === 0) return
-  const entries = await unpackFiles(Buffer.from(spec.Data ?? '', 'base64'))
-  if (entries !== null && suitsRelease13(entries)) return
-  requireVersion(catalog, `the copy of ${path}, for its size, links or names,`, { version: '1.4' })
-}
 
 /** Whether a secret stands for a large copy whose blob no manager has. */
 export async function lacksBlob({ deps }: ApiContext, spec: DataSpec): Promise<boolean> {

@@ -12,6 +12,7 @@ import { describePortHolder } from '#model/cluster/edge.ts'
 import { hasSeenSpec, type SpecVersioned } from '#model/cluster/spec-version.ts'
 import { stackDeployKind } from '#model/cluster/stack-ticket.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { releaseKind } from '#model/releases/release.ts'
 import { dataNameKind } from '#model/secrets/data-object.ts'
 import { serviceById } from '#model/service.ts'
 import { managersOf } from '#model/node.ts'
@@ -156,7 +157,9 @@ export class ApiContext {
         return notFound(refusal.ref.kind, refusal.ref.id)
       case 'catalog/exists':
         if (refusal.ref.kind === 'fence') return lostRace('another network was created')
-        if (refusal.ref.kind === stackDeployKind) return lostRace('another deploy has begun')
+        if (refusal.ref.kind === stackDeployKind || refusal.ref.kind === releaseKind) {
+          return lostRace('another deploy has begun')
+        }
         if (refusal.ref.kind === repositoryKind) {
           return lostRace('the leader has added a repository')
         }

@@ -20,15 +20,19 @@ const maxJsonEntries = 30_000
 /**
  * Reads and parses a JSON request body.
  *
+ * @param maxEntries - Only a request with many specs needs more than the default.
  * @throws ApiError 413 if it is too large, or 400 if it is missing, malformed or too complex.
  */
-export async function readJson(req: IncomingMessage): Promise<unknown> {
-  return parseJsonBody(await readBody(req))
+export async function readJson(
+  req: IncomingMessage,
+  maxEntries = maxJsonEntries,
+): Promise<unknown> {
+  return parseJsonBody(await readBody(req), maxEntries)
 }
 
 /** Like `readJson`, for a body that was already read. */
-export function parseJsonBody(body: Buffer): unknown {
-  checkJsonLimits(body)
+export function parseJsonBody(body: Buffer, maxEntries = maxJsonEntries): unknown {
+  checkJsonLimits(body, maxEntries)
   const text = body.toString('utf8')
   if (text.trim() === '') throw badRequest('the request has no body', 'this endpoint expects JSON')
   const value = parseJson(text)
@@ -40,14 +44,14 @@ export function parseJsonBody(body: Buffer): unknown {
  * Refuses a JSON body that is nested too deeply or has too many entries. It runs before parsing,
  * which could take seconds. Deep nesting would overflow the stack later.
  */
-function checkJsonLimits(body: Buffer): void {
+function checkJsonLimits(body: Buffer, maxEntries: number): void {
   const { entries, depth, largest } = measureJson(body, maxJsonDepth)
   if (depth > maxJsonDepth) {
     throw badRequest(`the request body is nested more than ${maxJsonDepth} levels deep`)
   }
-  if (entries <= maxJsonEntries) return
+  if (entries <= maxEntries) return
   throw badRequest(
-    `the request body has ${entries} entries, the limit is ${maxJsonEntries}`,
+    `the request body has ${entries} entries, the limit is ${maxEntries}`,
     `${largest.key || 'one list or object'} alone has ${largest.entries}`,
     largest.key === 'Ports'
       ? tooManyPortsHint

@@ -2,18 +2,9 @@
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
-import { deployNumberOf } from '#model/deploy-mark.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { RestorePointRequest } from '#model/responses/restore-points.ts'
-import {
-  isRollback,
-  serviceById,
-  servicesInStack,
-  stackOfService,
-  type ServiceView,
-} from '#model/service.ts'
+import { isRollback, serviceById, servicesInStack, type ServiceView } from '#model/service.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
@@ -43,7 +34,7 @@ import { conflict } from '../server/api-error.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 
 /** The state in which a restore point begins. */
-export interface BeginContext {
+interface BeginContext {
   readonly view: ClusterView
   readonly nowMs: number
   readonly random: Random
@@ -55,33 +46,42 @@ const maxSpecsLength = 512 * 1024
 const excludedReason = 'a label excludes it from backups'
 const partReason = "a label excludes it, or it is another stack's kept folder"
 
+/** @throws ApiError 409 while the data of a stack returns, which no release may interrupt. */
+export function refuseDuringDataRollback(catalog: CatalogReader, stack: string): void {
+  const point = restorePointOf(catalog, stack)
+  if (point === undefined || !isRollingBack(point)) return
+  const hint = `\`meshctl stack rollback --data ${stack}\` waits for that`
+  throw conflict(`stack ${stack} is being rolled back with its data`, undefined, hint)
+}
+
+/** The restore point of a deploy, with the changes that begin it. It has no id if the stack has no kept data. */
+interface BegunRestorePoint {
+  readonly id?: string
+  readonly changes: readonly Change[]
+}
+
 /**
- * Returns the changes that give a stack a restore point for a deploy. There are none if it has no kept data.
+ * Gives a stack a restore point for a deploy.
  *
- * @throws ApiError 409 during a rollback with data.
+ * @param isOptional - The deploy goes on if it cannot be made.
  */
 export function beginForDeploy(
   context: BeginContext,
   stack: string,
-  wanted: RestorePointRequest,
-): Change[] {
+  { isOptional }: { readonly isOptional: boolean },
+): BegunRestorePoint {
   const { catalog } = context.view
-  const { Deploy } = wanted
   const services = servicesInStack(catalog, stack)
 
-  const earlier = restorePointOf(catalog, stack)
-  if (earlier && isRollingBack(earlier)) {
-    const hint = `\`meshctl stack rollback --data ${stack}\` waits for that`
-    throw conflict(`stack ${stack} is being rolled back with its data`, undefined, hint)
-  }
-
   // No later code has run while the earlier one is being made.
+  const earlier = restorePointOf(catalog, stack)
   const point =
     earlier && isBeingMade(earlier) ? earlier : planRestorePoint(context, stack, services)
-  if (point === null) return store(catalog, stack, null)
+  if (point === null) return { changes: [storeRestorePoint(catalog, stack, null) ?? []].flat() }
 
-  const { IsRequired: _earlier, ...optional } = { ...point, Stack: stack, Deploy }
-  return add(catalog, stack, wanted.IsOptional ? optional : { ...optional, IsRequired: true })
+  const { IsRequired: _earlier, ...optional } = { ...point, Stack: stack }
+  const begun = isOptional ? optional : { ...optional, IsRequired: true as const }
+  return { id: point.Id, changes: promoteRestorePoint(catalog, stack, begun) }
 }
 
 /** Returns the changes that give a service a restore point of its own data, if its next spec needs one. */
@@ -90,18 +90,14 @@ export function beginForService(context: BeginContext, next: ServiceView): Chang
   const service = serviceById(catalog, next.id)
   if (!service || next.template.image === service.template.image || isRollback(next.body)) return []
 
-  const deploy = deployNumberOf(next.body.Spec)
-  const ofStack = restorePointOf(catalog, stackOfService(service) ?? '')
-  const isNextDeploy = deploy > deployNumberOf(service.body.Spec) && ofStack?.Phase !== 'aborted'
-  const isCovered = deploy === ofStack?.Deploy && (isNextDeploy || next.body.Deploy !== undefined)
   const own = restorePointOf(catalog, service.id)
-  if (isCovered || (own && isActive(own))) return []
+  if (own && isActive(own)) return []
 
   const point = planRestorePoint(context, service.id, [service])
-  return point?.Phase === 'copying' ? add(catalog, service.id, point) : []
+  return point?.Phase === 'copying' ? promoteRestorePoint(catalog, service.id, point) : []
 }
 
-/** Builds a new restore point. Returns null if the services have no data, or if a node is too old for it. */
+/** Builds a new restore point. Returns null if the services have no data. */
 function planRestorePoint(
   context: BeginContext,
   owner: string,
@@ -154,7 +150,6 @@ function planRestorePoint(
   const Reason = `it would have more than ${maxCopiedVolumes} volumes, or ${maxSpecsLength / 1024} KB of specs`
   return {
     Id: generateId(random),
-    Deploy: 0,
     Index: catalog.index,
     Specs: isMade ? Specs : {},
     Volumes: Volumes.slice(0, maxCopiedVolumes),
@@ -208,17 +203,3 @@ function findReasonToOmit(
 
 const hasCopyOf = ({ Volumes }: RestorePoint, id: string): boolean =>
   Volumes.some(({ ID }) => ID === id)
-
-/** Adds a restore point. A node of 1.3 has only one copy of a volume, so the others with its volumes end then. */
-function add(catalog: CatalogReader, owner: string, point: RestorePoint): Change[] {
-  if (nodesOlderThan(catalog, '1.4').length === 0) return promoteRestorePoint(catalog, owner, point)
-
-  const ended = restorePointsOf(catalog)
-    .filter(([other, it]) => other !== owner && point.Volumes.some(({ ID }) => hasCopyOf(it, ID)))
-    .flatMap(([other]) => store(catalog, other, null))
-  return [...ended, ...store(catalog, owner, point)]
-}
-
-/** Builds the changes that store a restore point, or with null delete it. */
-const store = (catalog: CatalogReader, owner: string, point: RestorePoint | null): Change[] =>
-  [storeRestorePoint(catalog, owner, point) ?? []].flat()

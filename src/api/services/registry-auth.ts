@@ -9,15 +9,15 @@ import { badRequest } from '../server/api-error.ts'
 const maxHeaderLength = 64 * 1024
 
 /** Returns the `X-Registry-Auth` header. As in Swarm, one without a value counts as missing. */
-const headerOf = (req: IncomingMessage): string => String(req.headers['x-registry-auth'] ?? '')
+export const authHeaderOf = (req: IncomingMessage): string =>
+  String(req.headers['x-registry-auth'] ?? '')
 
 /**
  * Returns the `X-Registry-Auth` header unchanged, or null if it carries no credentials.
  *
  * @throws ApiError 400 if it is malformed.
  */
-export function registryAuthOf(req: IncomingMessage): string | null {
-  const header = headerOf(req)
+export function registryAuthOf(header: string): string | null {
   if (header === '') return null
   const login = header.length > maxHeaderLength ? null : parseRegistryAuth(header)
   if (login === null) {
@@ -69,17 +69,19 @@ const registryOfSpec = ({ TaskTemplate }: HasTemplate): string =>
  * gets the stored ones.
  *
  * @param from - The `registryAuthFrom` parameter: `spec` (the default) or `previous-spec`.
+ * @param old - Undefined for a new service.
  * @throws ApiError 400 for any other value.
  */
 export function withAuthOfUpdate<Spec extends HasTemplate>(
   spec: Spec,
-  req: IncomingMessage,
+  header: string,
   from: string | null,
-  old: Pick<Service, 'Spec' | 'PreviousSpec'>,
+  old: Pick<Service, 'Spec' | 'PreviousSpec'> | undefined,
 ): SpecWithAuth<Spec> {
-  if (headerOf(req) !== '') {
-    const auth = registryAuthOf(req)
-    const isCleared = auth === null && old.Spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth
+  if (header !== '') {
+    const auth = registryAuthOf(header)
+    const isCleared =
+      auth === null && old?.Spec.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth
     const next = withRegistryAuth(spec, auth)
     return isCleared ? { ...next, warnings: [clearedAuthWarning(old.Spec)] } : next
   }
@@ -87,7 +89,7 @@ export function withAuthOfUpdate<Spec extends HasTemplate>(
   if (from && from !== 'spec' && from !== 'previous-spec') {
     throw badRequest(`invalid registryAuthFrom ${from}`, undefined, 'use spec or previous-spec')
   }
-  const source = from === 'previous-spec' ? old.PreviousSpec : old.Spec
+  const source = from === 'previous-spec' ? old?.PreviousSpec : old?.Spec
   const stored = source?.TaskTemplate.ContainerSpec.PullOptions?.RegistryAuth
   return withRegistryAuth(spec, stored ?? null, source)
 }
@@ -105,7 +107,8 @@ export function withoutServiceAuth(service: Service): Service {
 /** Removes the credentials from a task's spec. */
 export const withoutTaskAuth = (task: Task): Task => ({ ...task, Spec: withoutAuth(task.Spec) })
 
-const withoutSpecAuth = <Spec extends HasTemplate>(spec: Spec): Spec => ({
+/** Removes the credentials from a spec. */
+export const withoutSpecAuth = <Spec extends HasTemplate>(spec: Spec): Spec => ({
   ...spec,
   TaskTemplate: withoutAuth(spec.TaskTemplate),
 })

@@ -2,14 +2,13 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { listOf } from '#model/formats/words.ts'
-import { deployNumberOf, lastDeployOf } from '#model/deploy-mark.ts'
-import { namespaceLabel, type Service, type ServiceSpec } from '#model/docker.ts'
+import type { Service, ServiceSpec } from '#model/docker.ts'
 import { repositoryOf } from '#model/formats/image-reference.ts'
 import { changedFixedFields, withFreeFields } from '#model/cluster/free-fields.ts'
 import { findNodeControl } from '#model/host-access.ts'
 import { findPushedImage } from '#model/images/image.ts'
 import { isJob } from '#model/jobs/job.ts'
-import { deployLabel, rollbackSpecOf } from '#model/service.ts'
+import { rollbackSpecOf } from '#model/service.ts'
 import { asAuthored, isWriteBack } from '#model/write-back.ts'
 import { releaserRefusal, type ReleaserScope } from '../server/releaser-scope.ts'
 import { listObjects, type Stored } from '../server/lookup.ts'
@@ -43,7 +42,6 @@ export function confineSpec(
   checkFixedFields(comparable(stored), wanted)
   checkDigest(catalog, scope, stored, wanted)
   checkGracePeriod(stored, wanted)
-  checkDeployMark(scope, stored, wanted)
 
   const copy = withFreeFields(stored, wanted)
   return isWriteBack(wanted) ? copy : asAuthored(copy)
@@ -95,21 +93,6 @@ function checkGracePeriod(stored: ServiceSpec, wanted: ServiceSpec): void {
   throw releaserRefusal(
     `raise StopGracePeriod of service ${stored.Name} above an hour`,
     'its tasks could run for that long after they were replaced',
-  )
-}
-
-/** Refuses a mark that skips numbers. After the largest readable mark, no later deploy could be rolled back. */
-function checkDeployMark(scope: ReleaserScope, stored: ServiceSpec, wanted: ServiceSpec): void {
-  const stack = stored.Labels?.[namespaceLabel]
-  const members = scope.services
-    .map(({ body }) => body)
-    .filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack)
-  const next = lastDeployOf(members) + 1
-  if (deployNumberOf(wanted) <= next) return
-  throw releaserRefusal(
-    `raise the label ${deployLabel} of service ${stored.Name} above ${next}`,
-    '`stack rollback` finds the last deploy of a stack by that number',
-    'leave the label to `meshctl stack deploy`, and deploy again',
   )
 }
 

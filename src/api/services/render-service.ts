@@ -1,20 +1,23 @@
 // Renders services and tasks as Docker's JSON.
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
-import type { Service, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
+import type { Service, ServiceDeploy, ServiceSpec, Task, TaskSpec } from '#model/docker.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { scopedNetworksOf } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
-import type { ApiService, ApiServiceStatus, ApiTask } from '#model/responses/objects.ts'
+import type {
+  ApiService,
+  ApiServiceDeploy,
+  ApiServiceStatus,
+  ApiTask,
+} from '#model/responses/objects.ts'
 import { manualRollbackSpecOf } from '#model/rollback.ts'
-import { isDeployMember } from '#model/service-deploy.ts'
 import { serviceById, servingOf } from '#model/service.ts'
 import { renderAttachments, renderEndpoint } from '../networks/render-network.ts'
 import type { Stored } from '../server/lookup.ts'
 import { renderMeta, taskStatus } from '../server/render.ts'
 import { renderTraffic } from '../traffic/render-traffic.ts'
 import { withCurrentCount } from '../traffic/replicas.ts'
-import { renderDeploy } from './deploy-terms.ts'
 import { withoutServiceAuth, withoutTaskAuth } from './registry-auth.ts'
 import { visibleUpdateStatus } from './update-status.ts'
 
@@ -26,7 +29,7 @@ export function renderService(
   nowMs: number,
 ): ApiService {
   const visible = withoutServiceAuth(stored.body)
-  const { Amendment, IsImported: _b, Stable: _c, HeldRoutes: _held, Deploy: _d, ...body } = visible
+  const { Amendment, IsImported: _b, Stable: _c, HeldRoutes, Deploy, ...body } = visible
   const target = Amendment && manualRollbackSpecOf(visible)
   const hasOtherTarget = target !== undefined && !jsonEqual(target, body.PreviousSpec)
 
@@ -48,9 +51,18 @@ export function renderService(
     ServiceStatus: status ?? undefined,
     UpdateStatus: visibleUpdateStatus(stored, view, nowMs),
     ...(Traffic && { Traffic }),
-    ...(isDeployMember(service) && { Deploy: renderDeploy(view.catalog, service, nowMs) }),
+    ...(Deploy && { Deploy: renderDeploy(Deploy, HeldRoutes !== undefined) }),
   }
 }
+
+const renderDeploy = (
+  { State, StartsAfter }: ServiceDeploy,
+  holdsGuard: boolean,
+): ApiServiceDeploy => ({
+  State,
+  ...(StartsAfter && { StartsAfter }),
+  ...(holdsGuard && { HoldsGuard: true }),
+})
 
 /** Renders a spec from which the registry credentials are removed. */
 export const renderSpec = (spec: ServiceSpec, view: ClusterView): ServiceSpec =>

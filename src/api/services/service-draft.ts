@@ -7,21 +7,14 @@ import { findUnenforced } from '#model/calls/enforcement.ts'
 import { callersLabel } from '#model/labels/callers-label.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { toJson } from '#model/catalog-object.ts'
-import type {
-  DeployTerms,
-  EndpointSpec,
-  PortConfig,
-  Service,
-  ServiceSpec,
-  UpdateConfig,
-} from '#model/docker.ts'
+import type { PortConfig, Service, ServiceSpec, UpdateConfig } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange } from '#model/jobs/job.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
 import { pidLabel } from '#model/labels/container-options.ts'
 import { scheduleLabel } from '#model/labels/schedule-labels.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import { findIneffectiveLabel, parseMeshLabels } from '#model/labels/mesh-labels.ts'
-import { jobTimeoutLabel } from '#model/labels/service-labels.ts'
+import { isStopped, jobTimeoutLabel } from '#model/labels/service-labels.ts'
 import { canaryLabel } from '#model/labels/traffic-labels.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { formatPortList } from '#model/formats/port-list.ts'
@@ -29,6 +22,7 @@ import { hostCommandOf, whoamiImage } from '#model/process-runtime.ts'
 import { publishPorts } from '#model/published-ports.ts'
 import { rollBack } from '#model/rollback.ts'
 import {
+  asInactive,
   ingressPortsOf,
   portClaim,
   serviceClaims,
@@ -57,13 +51,17 @@ import {
   type SwarmError,
 } from '../server/swarm-errors.ts'
 import { withHeldRoutes } from '#manager/orchestrator/held-routes.ts'
-import { keptPathsAfter, withMountsInEffect } from './changed-mounts.ts'
-import { continueUpdate } from './continue-update.ts'
-import { keptTargetOf, withTerms } from './deploy-terms.ts'
+import { withMountsInEffect } from '#manager/orchestrator/specs/changed-mounts.ts'
+import { withSpec } from '#manager/orchestrator/specs/with-spec.ts'
+import { staysInRelease } from '#model/releases/by-hand.ts'
+import { continueUpdate } from '#manager/orchestrator/specs/continue-update.ts'
 import { checkHttpLabel } from './check-http-label.ts'
-import { asRestart, isUnproven } from './rollback-target.ts'
+import {
+  asRestart,
+  isStopOrStart,
+  isUnproven,
+} from '#manager/orchestrator/specs/rollback-target.ts'
 import type { SubmittedSpec } from './service-schema.ts'
-import { withMarkedTarget } from '#model/deploy-mark.ts'
 import { isWriteBack } from '#model/write-back.ts'
 import { findSecretInCommand } from '#model/secrets/secret-variables.ts'
 
@@ -82,8 +80,8 @@ interface DraftContext {
   readonly deps: Pick<ApiDeps, 'random' | 'hostCommands'> & { readonly clock: Pick<Clock, 'nowMs'> }
   /** For a dry run: ports of other services that will be free by the time of the write. */
   readonly freedPorts?: readonly PortConfig[]
-  /** Present in a write of `meshctl stack deploy`. */
-  readonly terms?: DeployTerms | undefined
+  /** It is a spec of a release, which the leader writes later. */
+  readonly isRelease?: boolean
 }
 
 /**
@@ -143,6 +141,7 @@ function withUnsetOrder(spec: ServiceSpec, current: ServiceSpec): ServiceSpec {
  */
 export function draftRollback(old: Stored<Service>, context: DraftContext): ServiceDraft {
   const name = old.body.Spec.Name
+  if (old.body.Inactive !== undefined) throw inactiveError(old.body)
   if (old.body.PreviousSpec === undefined) {
     throw badRequest(
       `service ${name} does not have a previous spec`,
@@ -194,27 +193,10 @@ function draft(
   checkRouteOptions(spec)
   checkCallersLabel(spec, old, context.view)
 
-  const endpoint: EndpointSpec = { Mode: 'vip', ...spec.EndpointSpec }
-  const { VirtualIPs } = current?.Endpoint ?? {}
+  const { catalog } = context.view
   const nowMs = context.deps.clock.nowMs()
-  const keptTarget = current && context.terms && keptTargetOf(current, spec)
-  const KeptPaths = current ? keptPathsAfter(current, spec) : []
-  const body: Service = {
-    Spec: spec,
-    ...(current === null ? {} : { PreviousSpec: keptTarget ?? current.Spec }),
-    ...(KeptPaths.length > 0 && { KeptPaths }),
-    ...(current?.IsLongRunning && { IsLongRunning: true }),
-    ...(current?.IsServer && { IsServer: true }),
-    Endpoint: {
-      Spec: endpoint,
-      ...(ports.length === 0 ? {} : { Ports: ports }),
-      ...(VirtualIPs !== undefined && { VirtualIPs }),
-    },
-    SpecVersion: { Index: context.view.catalog.index + 1 },
-    ...(isJob(spec.Mode) && {
-      JobStatus: jobStatusAfterChange(spec, current, { nowMs }),
-    }),
-  }
+  const jobStatus = isJob(spec.Mode) ? jobStatusAfterChange(spec, current, { nowMs }) : undefined
+  const body = withSpec(catalog, current, { spec, ports, jobStatus })
 
   const wanted = viewOfDraft(old?.id ?? 'new', { claims: [], body: toJson(body) })
   checkTrafficLabels(wanted)
@@ -222,13 +204,31 @@ function draft(
   checkHostUdpPorts(wanted, old ? serviceById(context.view.catalog, old.id) : undefined)
   const amended = old === null ? body : continueUpdate(context.view.catalog, old.id, body, nowMs)
   checkCanaryKeepsLabel(amended)
-  const marked = current === null || keptTarget ? amended : withMarkedTarget(amended, current.Spec)
-  const next = withTerms(context.view.catalog, old?.id, marked, context.terms)
-  return {
-    claims: serviceClaims(next),
-    body: toJson(keepGuards(context.view.catalog, old, next)),
-  }
+  const next = current === null || context.isRelease ? amended : besideRelease(current, amended)
+  const guarded = next.Inactive === undefined ? keepGuards(catalog, old, next) : next
+  return { claims: serviceClaims(next), body: toJson(guarded) }
 }
+
+/**
+ * Returns the service after a person's write, with what releases have made of it.
+ *
+ * @throws ApiError 409 for the start of an inactive service, whose code would run beside the set that serves.
+ */
+function besideRelease(current: Service, next: Service): Service {
+  const { Deploy, Inactive } = current
+  const member = Deploy && staysInRelease(current, next.Spec) ? { ...next, Deploy } : next
+  if (Inactive === undefined) return member
+
+  if (isStopOrStart(current.Spec, next.Spec)) throw inactiveError(current)
+  return isStopped(next.Spec.Labels) ? asInactive(member, Inactive) : next
+}
+
+const inactiveError = ({ Spec, Inactive }: Service): ApiError =>
+  conflict(
+    `service ${Spec.Name} is no part of what its stack runs now`,
+    Inactive,
+    'deploy the stack with that service in its files',
+  )
 
 function keepGuards(
   catalog: CatalogReader,

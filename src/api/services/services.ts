@@ -7,14 +7,13 @@ import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { serviceById } from '#model/service.ts'
 import { modeView } from '#model/service-mode.ts'
-import { explainPending, startFirstWarning } from '#manager/orchestrator/dry-run/dry-run.ts'
+import { explainPending } from '#manager/orchestrator/dry-run/dry-run.ts'
+import { noteChangeByHand } from '#model/releases/by-hand.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { neededRollbackSpecOf } from '#model/traffic/stable-version.ts'
 import { renderWarnings, type ResponseWarnings } from '#model/warnings.ts'
 import { valueFilterFor } from '../auth/readers.ts'
 import { releaserScopeOf, visibleTo } from '../server/releaser-scope.ts'
-import { accessWarnings } from './access-warnings.ts'
-import { routeWarnings, trustWarningsOf } from '../edge/route-list.ts'
 import { attachService, resolveServiceNetworks } from './service-networks.ts'
 import { checkReferences } from './references.ts'
 import {
@@ -25,17 +24,16 @@ import {
 } from '../server/api-context.ts'
 import { ApiError, badRequest } from '../server/api-error.ts'
 import { decodeLeniently } from '../server/decode.ts'
-import { checkFence } from '../server/deploy-fence.ts'
 import { matchesFilter, matchesLabelFilter, parseFilters, type Filters } from '../server/filters.ts'
 import { findRequestedService, listObjects, type Stored } from '../server/lookup.ts'
 import { countServiceTasks } from '../server/render.ts'
 import { readJson } from '../server/request-body.ts'
 import { queryFlag, requiredVersion, sendJson } from '../server/request-context.ts'
 import { sendList } from '../server/streaming.ts'
-import { termsOf } from './deploy-terms.ts'
 import { checkReleaserDraft } from './releaser-update.ts'
 import { renderService } from './render-service.ts'
 import {
+  authHeaderOf,
   clearedAuthWarning,
   registryAuthOf,
   withAuthOfUpdate,
@@ -51,11 +49,9 @@ import {
   type ServiceDraft,
 } from './service-draft.ts'
 import { serviceSpecSchema } from './service-schema.ts'
-import { imageWarnings, specWarnings } from './spec-warnings.ts'
 import { specOfUpdate } from './update-spec.ts'
-import { volumeWarnings } from './volume-warnings.ts'
+import { writeWarnings } from './write-warnings.ts'
 import { writeInTurn } from './write-turns.ts'
-import { stableVersionWarnings } from '../traffic/canary-changes.ts'
 import { beginForService } from './begin-restore-point.ts'
 
 const filterKeys = ['id', 'name', 'label', 'mode', 'runtime']
@@ -110,15 +106,14 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
   const flags = writeFlagsOf(request.query)
   const id = generateId(context.deps.random)
   const named = { ...submitted, Name: submitted.Name || `service-${id.slice(0, 8)}` }
-  const { spec, warnings: authWarnings } = withRegistryAuth(named, registryAuthOf(request.req))
+  const { spec, warnings: authWarnings } = withRegistryAuth(
+    named,
+    registryAuthOf(authHeaderOf(request.req)),
+  )
   const warnings = [...ignored, ...authWarnings]
   const create = async (view: ClusterView): Promise<ResponseWarnings> => {
     const resolved = await resolveServiceNetworks(context, view, spec)
-    const draft = draftService(resolved, {
-      view,
-      deps: context.deps,
-      terms: termsOf(request, view.catalog),
-    })
+    const draft = draftService(resolved, { view, deps: context.deps })
     return writeService(context, view, { id, draft, ifVersion: null, warnings, ...flags })
   }
 
@@ -138,14 +133,11 @@ interface ServiceWrite {
   readonly isImported?: boolean
   /** The parameter `previewed`, an extension: the client has the warnings about its whole stack's access. */
   readonly isPreviewed?: boolean
-  /** The parameter `fence`, an extension: the token of the deploy that the write is part of. */
-  readonly fence?: string | null
 }
 
 const writeFlagsOf = (
   query: URLSearchParams,
-): Pick<ServiceWrite, 'isImported' | 'isPreviewed' | 'fence'> => ({
-  fence: query.get('fence'),
+): Pick<ServiceWrite, 'isImported' | 'isPreviewed'> => ({
   isImported: queryFlag(query, 'imported'),
   isPreviewed: queryFlag(query, 'previewed'),
 })
@@ -156,15 +148,7 @@ const writeFlagsOf = (
 export async function writeService(
   context: ApiContext,
   view: ClusterView,
-  {
-    id,
-    draft,
-    ifVersion,
-    warnings: ignored = [],
-    isImported = false,
-    isPreviewed,
-    fence = null,
-  }: ServiceWrite,
+  { id, draft, ifVersion, warnings: ignored = [], isImported = false, isPreviewed }: ServiceWrite,
 ): Promise<ResponseWarnings> {
   const drafted = viewOfDraft(id, draft)
   const IsImported = isImported || serviceById(view.catalog, id)?.body.IsImported
@@ -174,33 +158,15 @@ export async function writeService(
   const attached = attachService(service, view)
   const object = { kind: 'service', id, ...attached.draft }
 
-  const isPaused = service.updateStatus?.State.endsWith('paused') === true
-  const trustedRanges = new Set([...service.mesh.ingress.values()].flatMap(({ trust }) => trust))
-  const warnings = [
-    ignored,
-    startFirstWarning(view, service) ?? [],
-    isPaused
-      ? `the update stays paused; \`service update ${service.name}\` without options resumes it`
-      : [],
-    stableVersionWarnings(view.catalog, service),
-    specWarnings(view, service),
-    // A rollback names no image, so no registry could have been expected.
-    service.updateStatus?.State === 'rollback_started'
-      ? []
-      : imageWarnings(view, service, context.deps.clock.nowMs()),
-    volumeWarnings(view, service),
-    routeWarnings(view, service),
-    isPreviewed ? [] : accessWarnings(view, service),
-    trustWarningsOf(context, [...trustedRanges]),
-    attached.warnings,
-  ].flat()
+  const ofSpec = writeWarnings(context, view, service, { isPreviewed })
+  const warnings = [...ignored, ...ofSpec, ...attached.warnings]
 
   const { clock, random } = context.deps
   const restorePoint = beginForService({ view, nowMs: clock.nowMs(), random }, service)
   await context.write([
     ...restorePoint,
     ifVersion === null ? { kind: 'create', object } : { kind: 'update', object, ifVersion },
-    ...checkFence(view.catalog, fence, service.body.Spec),
+    ...noteChangeByHand(view.catalog, serviceById(view.catalog, id), service.body),
     ...attached.changes,
     ...checkReferences(object, view),
   ])
@@ -235,7 +201,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
     : decodeLeniently(serviceSpecSchema, body, 'service spec')
 
   const draftRequest = async (old: Stored<Service>, view: ClusterView) => {
-    const draftContext = { view, deps: context.deps, terms: termsOf(request, view.catalog) }
+    const draftContext = { view, deps: context.deps }
     if (queryFlag(request.query, 'restart')) {
       return { draft: draftRestart(old, draftContext), warnings }
     }
@@ -243,7 +209,7 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
 
     const wanted = await specOfUpdate(context, view, { caller: request.caller, old, submitted })
     const from = request.query.get('registryAuthFrom')
-    const next = withAuthOfUpdate(wanted.spec, request.req, from, old.body)
+    const next = withAuthOfUpdate(wanted.spec, authHeaderOf(request.req), from, old.body)
     return {
       draft: draftUpdate(old, next.spec, draftContext),
       warnings: [...warnings, ...wanted.warnings, ...next.warnings],
@@ -280,7 +246,7 @@ export const renewRegistryAuth: ApiHandler<'POST /services/{}/registry-auth'> = 
   request,
 ) => {
   context.requireManager()
-  const auth = registryAuthOf(request.req)
+  const auth = registryAuthOf(authHeaderOf(request.req))
   const view = await context.linearizableView()
   const service = findRequestedService(view, request)
   const { id, claims, body } = service
@@ -311,9 +277,9 @@ function isRollbackRequest(query: URLSearchParams): boolean {
 /** `DELETE /services/{id}`. The leader then stops the tasks. */
 export const removeService: ApiHandler<'DELETE /services/{}'> = async (context, request) => {
   await retryOnContention(context, (view) => {
-    const { id, body } = findRequestedService(view, request)
-    const fence = checkFence(view.catalog, request.query.get('fence'), body.Spec)
-    return context.write([deleteChange('service', id, null), ...fence])
+    const { id } = findRequestedService(view, request)
+    const inRelease = noteChangeByHand(view.catalog, serviceById(view.catalog, id), null)
+    return context.write([deleteChange('service', id, null), ...inRelease])
   })
   request.res.writeHead(200, { 'content-length': 0 }).end()
 }

@@ -54,7 +54,7 @@ export const validateService: ApiHandler<'POST /mesh/services/validate'> = async
   const freedPorts = services.flatMap((service) =>
     changed.has(service.id) ? (service.body.Endpoint.Ports ?? []) : [],
   )
-  const draftContext = { view, deps: context.deps, freedPorts }
+  const draftContext = { view, deps: context.deps, freedPorts, isRelease: true }
   const update = { caller, submitted: named, plannedNetworks: body.NewNetworks }
   const resolved = old
     ? (await specOfUpdate(context, view, { ...update, old })).spec
@@ -88,7 +88,7 @@ function withNetworkIds<Spec extends SubmittedSpec>(
  * Refuses a published port that is claimed by anything other than the `changed` services. For a
  * real write, the catalog makes this check.
  */
-function checkPortClaims(
+export function checkPortClaims(
   { body }: ServiceView,
   changed: ReadonlySet<string>,
   { catalog }: ClusterView,

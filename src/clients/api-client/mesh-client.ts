@@ -25,6 +25,8 @@ const timeoutsMs: { readonly [Name in EndpointName]?: number } = {
   'POST /swarm/init': 180_000,
   'POST /swarm/join': 180_000,
   'POST /swarm/leave': 180_000,
+  // The manager checks every spec of a large stack.
+  'POST /mesh/releases/{}': 120_000,
   // Longer than the daemon waits for other nodes, or for a receiver.
   'GET /mesh/doctor': 120_000,
   'GET /mesh/settings': 120_000,

@@ -7,17 +7,27 @@ import { refusalOf } from './client-error.ts'
 import type { MeshClient } from './mesh-client.ts'
 
 /** Turns "there is none" into null. */
-export function nullWithoutRestorePoint(error: unknown): null {
+function nullWithoutRestorePoint(error: unknown): null {
   if (refusalOf(error)?.status === 404) return null
   throw error
 }
 
-/** Reads the restore point of a stack by its name, or that of a service by its id. Null if there is none. */
+/** Reads the restore point of a service by its id. Null if there is none. */
 export const readRestorePoint = (
   { client }: { readonly client: MeshClient },
   owner: string,
 ): Promise<RestorePointReport | null> =>
   client.call('GET /mesh/restore-points/{}', owner).catch(nullWithoutRestorePoint)
+
+/** Reads the restore point that `stack rollback --data` would take. Null if that would be refused. */
+export const readStackRestorePoint = (
+  { client }: { readonly client: MeshClient },
+  stack: string,
+): Promise<RestorePointReport | null> =>
+  client.call('GET /mesh/releases/{}/rollback', stack, { query: { data: true } }).then(
+    ({ RestorePoint }) => RestorePoint ?? null,
+    () => null,
+  )
 
 /** Words the age of a restore point, such as "from 3 minutes ago". */
 export const describeAge = ({ AgeMs = 0 }: RestorePointReport): string =>
@@ -42,7 +52,7 @@ export const offerDataRollback = (
   command: string,
 ): string | null =>
   point !== null && isComplete(point)
-    ? `\`meshctl ${command}\` returns the code, and ${describeReturnedData(point)}`
+    ? `\`${command}\` returns the code, and ${describeReturnedData(point)}`
     : null
 
 /** Words each piece of data that a restore point lacks. */

@@ -4,10 +4,9 @@
 // notes it in the service, and replaces the task by one with a named volume, which gets a home as any
 // other. A task that has started stays, and its node takes the files over.
 import type { Mount } from '#model/container-spec.ts'
-import { deployNumberOf } from '#model/deploy-mark.ts'
 import type { KeptPath, Task } from '#model/docker.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
-import { isRollback, type ServiceView } from '#model/service.ts'
+import { isRollback, releaseNumberOf, type ServiceView } from '#model/service.ts'
 import { isUnstarted, type TaskView } from '#model/task.ts'
 import {
   anonymousPathsOf,
@@ -24,7 +23,7 @@ const maxKeptPaths = 32
 
 /** Whether a service's new anonymous volumes are to be kept. Those that are kept already stay so. */
 const wantsKeeping = ({ body: { Spec } }: ServiceView): boolean =>
-  deployNumberOf(Spec) > 0 && mayKeepAnonymous(Spec)
+  releaseNumberOf(Spec) > 0 && mayKeepAnonymous(Spec)
 
 const isSingle = ({ mode }: ServiceView): boolean =>
   mode.kind === 'replicated' && mode.replicas <= 1

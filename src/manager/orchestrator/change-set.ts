@@ -14,6 +14,13 @@ import { jsonEqual } from '#model/json-equal.ts'
 import { addressClaims } from '#model/network.ts'
 import { nodeById, nodeView, type NodeView } from '#model/node.ts'
 import { taskRecordOf, type ClusterView, type Observed, type TaskRecord } from '#model/observed.ts'
+import {
+  putRelease,
+  releaseById,
+  releaseIdOf,
+  releasesOf,
+  type Release,
+} from '#model/releases/release.ts'
 import { serviceById, serviceView, type ServiceView } from '#model/service.ts'
 import { buildTaskView, taskById, tasksOfNode, tasksOfService, type TaskView } from '#model/task.ts'
 import {
@@ -99,7 +106,9 @@ export class ChangeSet {
   readonly #traffic = new Map<string, TrafficState>()
   /** The restore points that were edited, by owner. A deleted one is null. */
   readonly #restorePoints = new Map<string, RestorePoint | null>()
-  readonly #imageSets: Change[] = []
+  readonly #releases = new Map<string, Release>()
+  /** The changes of objects that the pass does not read again. */
+  readonly #others: Change[] = []
   readonly #timers = new Map<string | null, number>()
   readonly #dependencies = new Map<string, Set<Dependency>>()
   #isTruncated = false
@@ -283,10 +292,7 @@ export class ChangeSet {
   }
 
   /** Removes a mark from a task. `task` must be its latest view. */
-  unmarkTask(
-    task: TaskView,
-    mark: 'IsLost' | 'IsWithheld' | 'OldVersion' | 'Linger' | 'StopDueAt',
-  ): void {
+  unmarkTask(task: TaskView, mark: 'IsLost' | 'OldVersion' | 'Linger' | 'StopDueAt'): void {
     const { [mark]: _removed, ...body } = task.body
     this.#editTask(buildTaskView(task, body))
   }
@@ -343,10 +349,40 @@ export class ChangeSet {
     this.#restorePoints.set(owner, point)
   }
 
+  releaseOf(id: string): Release | undefined {
+    return this.#releases.get(id) ?? releaseById(this.catalog, id)
+  }
+
+  newestReleaseOf(stack: string): Release | undefined {
+    const edited = [...this.#releases.values()].filter(({ Stack }) => Stack === stack)
+    const [stored] = releasesOf(this.catalog, stack)
+    return edited.reduce((last, it) => (it.Number >= (last?.Number ?? 0) ? it : last), stored)
+  }
+
+  replaceRelease(release: Release): void {
+    this.#releases.set(releaseIdOf(release), release)
+  }
+
+  /** Returns the id of the object that holds a claim, with the edits of services. */
+  holderOf(claim: string): string | undefined {
+    for (const [id, claims] of this.#claims) if (claims.includes(claim)) return id
+    const stored = this.catalog.holder(claim)?.id
+    return stored === undefined || this.#claims.has(stored) ? undefined : stored
+  }
+
+  /** Whether the pass has given a service a spec for which it has not made tasks. */
+  get hasNewSpecs(): boolean {
+    return this.#releases.size > 0 && this.#claims.size > 0
+  }
+
+  addChange(change: Change): void {
+    this.#others.push(change)
+  }
+
   /** Stores a set of images, and returns its id. */
   addImageSet(images: ImageSet): string {
     const id = generateId(this.random)
-    this.#imageSets.push(createImageSet(id, images))
+    this.addChange(createImageSet(id, images))
     return id
   }
 
@@ -372,8 +408,13 @@ export class ChangeSet {
     for (const [owner, point] of this.#restorePoints) {
       yield storeRestorePoint(this.catalog, owner, point)
     }
+    // A release follows its specs, and precedes what it does to services.
+    yield* this.#others
+    for (const [id, release] of this.#releases) {
+      if (!jsonEqual(releaseById(this.catalog, id), release))
+        yield putRelease(this.catalog, release)
+    }
     yield* this.allocator.changes()
-    yield* this.#imageSets
     yield* this.volumes.changes()
     // No task of a canary may be stored before the state that limits its share.
     for (const [id, state] of this.#traffic) yield storeTrafficState(this.catalog, id, state)

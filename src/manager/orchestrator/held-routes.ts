@@ -17,6 +17,7 @@ import {
 import type { Service } from '#model/docker.ts'
 import type { CompiledEdge } from '#model/edge/compile.ts'
 import { jsonEqual } from '#model/json-equal.ts'
+import { releaseById } from '#model/releases/release.ts'
 import { servicesOf, servingOf, type ServiceView } from '#model/service.ts'
 import { hasEnded, tasksOfService, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -48,8 +49,9 @@ export function withHeldRoutes(
   const isOld = (task: TaskView): boolean =>
     !hasEnded(task.state) && !hasContainerOf(task, next.Spec)
   const replacesTasks = tasksOfService(catalog, before.id).some(isOld)
-  // The guard may be that of another service of the same deploy.
-  const hasOthers = next.Deploy?.State === 'updating' && next.Deploy.Size > 1
+  // The guard may be that of another service of the same release.
+  const release = next.Deploy?.State === 'updating' && releaseById(catalog, next.Deploy.ID)
+  const hasOthers = release && release.Services.some((it) => it.Action && it.Name !== before.name)
   if (!replacesTasks && !hasOthers && before.body.HeldRoutes === undefined) return next
 
   const stateWith = (labels: Labels): RoutedState => {
@@ -73,12 +75,12 @@ export function withHeldRoutes(
   return { ...next, HeldRoutes }
 }
 
-/** Ends `HeldRoutes` once the update and its deploy have completed, and no task of another version serves. */
+/** Ends `HeldRoutes` once the update and its release have completed, and no task of another version serves. */
 export function releaseHeldRoutes(changeSet: ChangeSet): void {
   for (const service of changeSet.services()) {
     const { HeldRoutes, ...body } = service.body
     if (HeldRoutes === undefined || isUpdating(service) || isUpdatePaused(service)) continue
-    if (holdsGuardForDeploy(changeSet, service)) continue
+    if (holdsGuardForDeploy(service)) continue
 
     const mayServe = (task: TaskView): boolean =>
       task.isRunnable || (task.body.IsLost !== true && changeSet.recordOf(task)?.serving === true)

@@ -4,6 +4,7 @@ import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { reconcileVirtualIps, releaseAddresses } from '../allocator/reconcile-addresses.ts'
 import { clusterOf, defaultTaskHistoryLimit } from '#model/cluster/cluster.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { heldVersionsOf } from '#model/releases/held-specs.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { serviceById } from '#model/service.ts'
 import { tasksByService, type TaskView } from '#model/task.ts'
@@ -39,7 +40,13 @@ import { reapTasks } from './task-reaper.ts'
 import { adoptObservedStatus } from './task-status.ts'
 import { keepAnonymousVolumes } from './anonymous-volumes.ts'
 import { advanceRestorePoints, includeRestorePoints } from './restore-points/advance.ts'
-import { advanceDeploys, includeDeploys, noteOutcomes } from './deploys/advance.ts'
+import { includeDeploys, noteOutcomes } from './deploys/advance.ts'
+import {
+  advanceReleases,
+  deleteRemovedStacks,
+  includeReleases,
+  takeBackReleases,
+} from './releases/advance.ts'
 import { isHeldByDeploy } from './deploys/gates.ts'
 import { isSuspended } from './restore-points/gates.ts'
 
@@ -118,7 +125,9 @@ export class Reconciler {
 
     const isCutShort = changeSet.isFull || scheduler.isExhausted
     const hasMoreWork =
-      this.#hasLeftWork || changeSet.isTruncated || (isCutShort && edits.length > 0)
+      this.#hasLeftWork ||
+      changeSet.isTruncated ||
+      ((isCutShort || changeSet.hasNewSpecs) && edits.length > 0)
     this.#requeue(changeSet, isCutShort)
     const requeueAtMs = Math.min(
       changeSet.timerOf(null) ?? Infinity,
@@ -126,7 +135,7 @@ export class Reconciler {
     )
     return {
       // An edit can add a reference, so versions are collected only in a pass without any.
-      changes: edits.length > 0 || hasMoreWork ? edits : deleteUnusedVersions(view.catalog),
+      changes: edits.length > 0 || hasMoreWork ? edits : deleteUnused(view.catalog, nowMs),
       requeueAtMs: requeueAtMs === Infinity ? null : requeueAtMs,
       state: { ...next, addressCursors: changeSet.allocator.cursors },
       hasMoreWork,
@@ -165,6 +174,7 @@ export class Reconciler {
     // Choose the services of this pass, and take in what the nodes report of their tasks.
     this.#fillScope(changeSet, lost.tasks)
     includeRestorePoints(changeSet)
+    includeReleases(changeSet)
     includeDeploys(changeSet)
     this.#widenScope(changeSet, listOrphanedOneOffs(changeSet))
     adoptObservedStatus(changeSet)
@@ -193,7 +203,7 @@ export class Reconciler {
     enforcePlacement(changeSet, (id) => this.#widenScope(changeSet, [id]))
 
     // Create, assign and start tasks.
-    advanceDeploys(changeSet)
+    takeBackReleases(changeSet)
     syncIngressPorts(changeSet)
     syncProbeRequests(changeSet)
     syncBaselines(changeSet)
@@ -208,6 +218,7 @@ export class Reconciler {
     })
     startDelayedTasks(changeSet, lost.isLost)
     noteOutcomes(changeSet)
+    advanceReleases(changeSet)
     markOldVersions(changeSet)
     markDelayedStops(changeSet)
     releaseHeldRoutes(changeSet)
@@ -274,6 +285,12 @@ export class Reconciler {
       else this.#tracker.onServiceConverged(changeSet.tasksOf(id))
     }
   }
+}
+
+/** Builds the changes that delete the releases of removed stacks, or else the versions that nothing needs. */
+function deleteUnused(catalog: CatalogReader, nowMs: number): Change[] {
+  const ofStacks = deleteRemovedStacks(catalog, nowMs)
+  return ofStacks.length > 0 ? ofStacks : deleteUnusedVersions(catalog, nowMs, heldVersionsOf)
 }
 
 /**

@@ -54,8 +54,8 @@ export function reconcileReplicated(changeSet: ChangeSet, stored: ServiceView): 
 }
 
 /**
- * Stops the tasks of slots. If a person asked for that, their history is removed, as in Swarm. A sleep
- * and the autoscaler keep it, because an operator may need the logs later. A stopped service keeps the
+ * Stops the tasks of slots. If a person asked for that, their history is removed, as in Swarm. A sleep,
+ * the autoscaler and a release keep it, because an operator may need the logs later. A stopped service keeps the
  * tasks whose containers hold its volumes.
  */
 function releaseSlots(
@@ -69,9 +69,12 @@ function releaseSlots(
   const isAutomatic =
     !isStopped && (mesh.traffic.scale !== null || isAsleep(changeSet.trafficOf(id), service))
   const holders = isStopped ? lastTasksWithVolumes(changeSet, service) : []
+  const keepsHistory = isAutomatic || service.body.Inactive !== undefined
   for (const task of changeSet.tasksOf(id)) {
-    if (holders.includes(task) || (slots.has(task.slot) && isAutomatic)) vacateTask(changeSet, task)
-    else if (slots.has(task.slot) || (isStopped && task.body.IsVacated)) removeTask(changeSet, task)
+    if (holders.includes(task) || (slots.has(task.slot) && keepsHistory))
+      vacateTask(changeSet, task)
+    else if (slots.has(task.slot) || (isStopped && task.body.IsVacated && !keepsHistory))
+      removeTask(changeSet, task)
   }
 }
 

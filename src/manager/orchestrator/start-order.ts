@@ -3,6 +3,7 @@ import { dependsOn } from '#model/dependencies.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import { servicesInStack, stackOfService, type ServiceView } from '#model/service.ts'
+import { checkCondition } from '#model/start-conditions.ts'
 import { endedAtMs, hasEndedByItself, type TaskView } from '#model/task.ts'
 import { isAsleep } from '#model/traffic/state.ts'
 import type { ChangeSet } from './change-set.ts'
@@ -21,12 +22,11 @@ export function isStarting(changeSet: ChangeSet, service: ServiceView, sinceMs: 
   const isIdle = isScaledToZero(service.mode) || isAsleep(changeSet.trafficOf(service.id), service)
   if (isIdle || isJob(service.body.Spec.Mode)) return false
 
-  const hasAnswer = (task: TaskView): boolean =>
-    (task.isRunnable && task.state === 'running') ||
-    (hasEndedByItself(task) && endedAtMs(task) >= sinceMs)
-  return !allTasksOf(changeSet, service).some(
-    (task) => hasCurrentContainer(task, service) && hasAnswer(task),
-  )
+  const tasks = allTasksOf(changeSet, service)
+    .filter((task) => hasCurrentContainer(task, service))
+    .filter((task) => task.isRunnable || (hasEndedByItself(task) && endedAtMs(task) >= sinceMs))
+    .map(({ body }) => body)
+  return checkCondition('service_healthy', { needed: 1, tasks }) === 'waiting'
 }
 
 const isRollingBack = ({ updateStatus }: ServiceView): boolean =>

@@ -1,11 +1,11 @@
 // The state machine of `Service.UpdateStatus`: start, complete, pause or roll back an update.
 import type { UpdateCause, UpdateStatus } from '#model/docker.ts'
 import { maxRefusalBeforeUndoMs, maxRefusalMs } from '#model/observed.ts'
-import { rollBack } from '#model/rollback.ts'
+import { formerSpecOf } from '#model/releases/by-hand.ts'
+import { isBeingChecked } from '#model/service-deploy.ts'
 import type { ServiceView } from '#model/service.ts'
 import { holdsSlot, taskName } from '#model/task.ts'
 import type { ChangeSet } from './change-set.ts'
-import { withHeldRoutes } from './held-routes.ts'
 import type { SlotInProgress } from './update-parallelism.ts'
 import {
   isUpdatePaused,
@@ -16,7 +16,8 @@ import {
 } from './update-progress.ts'
 import { describeCause } from '#model/data-rollback.ts'
 import { followsDeploy, needsComparison } from './deploys/gates.ts'
-import { beginCheck } from './deploys/members.ts'
+import { beginCheck, withDeploy } from './deploys/members.ts'
+import { writeRollback } from './specs/write-spec.ts'
 
 /**
  * Advances the update status of a service according to the progress of its slots.
@@ -107,6 +108,13 @@ export function failUpdate(
 
   if (followsDeploy(service)) {
     const { Deploy } = service.body
+    if (Deploy.IsNew) {
+      return pauseUpdate(
+        changeSet,
+        withDeploy(changeSet, service, { ...Deploy, State: 'failed' }),
+        Cause,
+      )
+    }
     if (Deploy.HadEnded || needsComparison(changeSet, service)) {
       return beginCheck(changeSet, service, 'failing', Cause)
     }
@@ -127,18 +135,13 @@ export function rollBackUpdate(
 ): string | null {
   const { StartedAt } = isUpdating(service) ? statusOf(service, changeSet) : newStatus(changeSet)
   const Message = `update rolled back ${describeCause(Cause)}`
-  const rolledBack = rollBack(service.body, {
-    id: service.id,
-    catalog: changeSet.catalog,
-    random: changeSet.random,
-    status: { State: 'rollback_started', StartedAt, Message, Cause },
-    isManual: false,
-  })
-  if (rolledBack.kind === 'refused') return rolledBack.problem
+  const status = { State: 'rollback_started', StartedAt, Message, Cause } as const
 
-  const body = withHeldRoutes(changeSet.catalog, service, rolledBack.body)
-  changeSet.replaceService(service, body, rolledBack.claims)
-  return null
+  // The update of a restart or a rotation follows its own rules once the service's part has ended.
+  const { Deploy } = service.body
+  const isPart = Deploy?.State === 'updating' || isBeingChecked(Deploy)
+  const target = isPart ? formerSpecOf(changeSet.catalog, service.body) : undefined
+  return writeRollback(changeSet, service, { status, isManual: false, ...(target && { target }) })
 }
 
 /**

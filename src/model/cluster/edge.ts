@@ -90,9 +90,13 @@ export function withEdgeLabels(
   return serviceView({ ...service, kind: 'service', claims: [], body: toJson({ ...body, Spec }) })
 }
 
-/** Returns a service with the labels that the edge reads now; see `Service.HeldRoutes`. */
+/** Returns a service with the labels that the edge reads now; see `Service.HeldRoutes` and `Service.Inactive`. */
 export const routedOf: (service: ServiceView) => ServiceView = memoize((service) => {
-  const { HeldRoutes } = service.body
+  const { HeldRoutes, Inactive } = service.body
+  if (Inactive !== undefined) {
+    const stack = service.labels[namespaceLabel] ?? ''
+    return withEdgeLabels(service, { [namespaceLabel]: stack, 'traefik.enable': 'false' })
+  }
   return HeldRoutes === undefined ? service : withEdgeLabels(service, HeldRoutes)
 })
 

@@ -3,7 +3,6 @@
 // field that is added later, because mounts, networks, ports and labels can lead into another stack.
 import { defaultRestartLabel } from '../default-restart.ts'
 import { dependsOnLabel } from '../dependencies.ts'
-import { deployNumberOf, withDeployNumber } from '../deploy-mark.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { repositoryOf } from '../formats/image-reference.ts'
 import { findNodeControl } from '../host-access.ts'
@@ -57,7 +56,7 @@ export function withFreeFields(stored: ServiceSpec, wanted: ServiceSpec): Servic
       ...((task.Placement ?? Placement.Platforms) && { Placement }),
     },
   }
-  return withVersionsOf(withDeployNumber(copy, deployNumberOf(wanted)), wanted)
+  return withVersionsOf(copy, wanted)
 }
 
 /**

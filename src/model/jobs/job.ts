@@ -104,6 +104,20 @@ export function withNextExecution(
 export const runsOnChange = (spec: ServiceSpec, before: ServiceSpec | undefined): boolean =>
   isJob(spec.Mode) && scheduleOf(spec.Labels) === null && scheduleOf(before?.Labels) === null
 
+/** How the spec of a job changes. */
+interface JobChange {
+  readonly nowMs: number
+  readonly isRollback?: boolean
+  /** The change starts no run, and ends that of a job without a schedule. */
+  readonly startsNoRun?: boolean
+}
+
+const withoutRunningRuns = (status: JobStatus): JobStatus =>
+  withRuns(
+    status,
+    runsOf(status).map((run) => (isRunning(run) ? { ...run, State: 'replaced' } : run)),
+  )
+
 /**
  * Returns the status of a job whose spec is created or changed. As in Swarm, every change runs the
  * job again. A job that has or had a schedule runs only if `ForceUpdate` was raised.
@@ -111,7 +125,7 @@ export const runsOnChange = (spec: ServiceSpec, before: ServiceSpec | undefined)
 export function jobStatusAfterChange(
   spec: ServiceSpec,
   before: Pick<Service, 'Spec' | 'JobStatus'> | null,
-  { nowMs, isRollback = false }: { readonly nowMs: number; readonly isRollback?: boolean },
+  { nowMs, isRollback = false, startsNoRun = false }: JobChange,
 ): JobStatus {
   const schedule = scheduleOf(spec.Labels)
   const former = scheduleOf(before?.Spec.Labels)
@@ -121,6 +135,8 @@ export function jobStatusAfterChange(
   const afterMs = Math.max(nowMs, parseRfc3339(current.LastExecution ?? '') ?? 0)
   const isSameTimes = jsonEqual(timesOf(schedule), timesOf(former))
   const status = isSameTimes ? current : withNextExecution(current, schedule, afterMs)
+  if (startsNoRun) return schedule === null ? withoutRunningRuns(status) : status
+
   const isForced = before !== null && !isRollback && forceOf(spec) > forceOf(before.Spec)
   if (!runsOnChange(spec, before?.Spec) && !isForced) return status
   return startRun(status, { nowMs, schedule, isRequested: true })

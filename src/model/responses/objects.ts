@@ -63,7 +63,7 @@ export interface ApiManagerStatus {
 /** What clients see of a `ServiceDeploy`. */
 export interface ApiServiceDeploy extends Pick<
   NonNullable<Service['Deploy']>,
-  'ID' | 'State' | 'IsNew' | 'StartsAfter' | 'Obstacle'
+  'State' | 'StartsAfter'
 > {
   /** Its routes keep a guard that its spec has removed. */
   readonly HoldsGuard?: true
@@ -71,7 +71,7 @@ export interface ApiServiceDeploy extends Pick<
 
 /** A service, from `GET /services`. */
 export interface ApiService extends ApiObject, Omit<Service, 'UpdateStatus' | 'Deploy'> {
-  /** Extension: its part in the `meshctl stack deploy` that has written it last. */
+  /** Extension: its part in an unfinished release. */
   readonly Deploy?: ApiServiceDeploy
   /** The service's task counts. A list of services has them only with `?status=true`. */
   readonly ServiceStatus: ApiServiceStatus | undefined

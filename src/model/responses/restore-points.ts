@@ -1,18 +1,10 @@
-// The requests and responses of `/mesh/restore-points`.
+// The responses of `/mesh/restore-points`.
 import type { ServiceSpec } from '../docker.ts'
 import type {
   OmittedData,
   RestorePointObstacle,
   RestorePointPhase,
 } from '../volumes/restore-point.ts'
-
-/** What a deploy says about itself before its first write. */
-export interface RestorePointRequest {
-  /** Its number, with which it marks the services. */
-  readonly Deploy: number
-  /** It goes on if the restore point cannot be made. */
-  readonly IsOptional?: boolean | undefined
-}
 
 /** A restore point, as operators see it. */
 export interface RestorePointReport {
@@ -23,7 +15,7 @@ export interface RestorePointReport {
   readonly Volumes: readonly { readonly Name: string; readonly Node: string }[]
   /** The data that it lacks, each with the age of its newest backup if it has one. */
   readonly Omitted: readonly (OmittedData & { readonly BackupAgeMs?: number })[]
-  /** The services that a rollback would change, with the spec that each would get. */
+  /** For the restore point of a service: the spec that a rollback would give it, if that is another. */
   readonly Specs: readonly ServiceSpec[]
   /** The names of other owners' services that use its volumes. A releaser does not get them. */
   readonly OtherUsers?: readonly string[]

@@ -34,6 +34,8 @@ export interface DataObject {
   readonly NameID: string
   /** The version number: 1 at creation, and one more with each rotation. */
   readonly Revision: number
+  /** A deploy has brought it, and it becomes current only once that release has succeeded. */
+  readonly IsStaged?: true
 }
 
 /** One version of a secret or config. */
@@ -61,6 +63,15 @@ export const maxDataBytes: Readonly<Record<DataKind, number>> = {
 }
 
 /**
+ * Limit on the data of all secrets and configs together. Every manager holds all data in memory and
+ * writes it to each Raft snapshot.
+ */
+export const maxTotalDataBytes: number = 64 * 1024 * 1024
+
+/** Returns the size of a version's content. */
+export const dataBytesOf = ({ Data = '' }: DataSpec): number => Buffer.byteLength(Data, 'base64')
+
+/**
  * The kind of the small object that holds the claim on a name, so that a rotation need not rewrite
  * the previous version. Its body is empty.
  */
@@ -84,7 +95,10 @@ export function dataById(catalog: CatalogReader, kind: DataKind, id: string): Da
 }
 
 const groupVersions = memoize((objects: readonly StoredObject[]) => {
-  const sorted = objects.map(dataView).sort((a, b) => b.body.Revision - a.body.Revision)
+  const stagedLast = ({ body }: DataView): number => (body.IsStaged ? 1 : 0)
+  const sorted = objects
+    .map(dataView)
+    .sort((a, b) => stagedLast(a) - stagedLast(b) || b.body.Revision - a.body.Revision)
   return Map.groupBy(sorted, ({ body }) => body.NameID)
 })
 

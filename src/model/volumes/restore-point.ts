@@ -96,6 +96,8 @@ export interface OmittedData extends RestorePointObstacle {
 export interface DataRollback {
   /** The folder in each volume's directory that receives the present data. */
   readonly Folder: string
+  /** The id of the release that returns the specs of a stack. */
+  readonly Release?: string
   /** The catalog's index when `installing` began. A later spec is rolled back, or an operator's choice. */
   readonly Index?: number
 }
@@ -110,8 +112,6 @@ export interface RestorePoint {
   readonly Owner?: string
   /** Its deploy does not go on without it. */
   readonly IsRequired?: true
-  /** The number of the last deploy that relies on it, or 0. */
-  readonly Deploy: number
   /** The catalog's index when it was begun. A spec with a higher version is later than the data. */
   readonly Index: number
   /** By service id: the spec at that time. Workers do not get them. */

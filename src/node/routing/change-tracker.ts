@@ -1,10 +1,8 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Revision } from '#mesh/base/revision.ts'
 import type { ObjectRef } from '#mesh/catalog/types.ts'
-import { reservedNamesKind } from '#model/cluster/reserved-names.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
-import { servicesInStack } from '#model/service.ts'
 import { trafficKind } from '#model/traffic/state.ts'
 import { observedHealth, type NodeHealth } from './node-health.ts'
 import { restorePointKind, restorePointOf, servicesOfOwner } from '#model/volumes/restore-point.ts'
@@ -75,9 +73,7 @@ export class ChangeTracker {
       else if (kind === 'network') changes.networks.add(id)
       else if (kind === 'node') changes.nodes.add(id)
       else if (kind === 'edge') changes.hasEdge = true
-      else if (kind === reservedNamesKind) {
-        for (const it of servicesInStack(catalog, id)) changes.services.add(it.id)
-      } else if (kind === restorePointKind) {
+      else if (kind === restorePointKind) {
         const point = restorePointOf(catalog, id)
         for (const it of point?.Rollback ? servicesOfOwner(catalog, id, point) : []) {
           changes.services.add(it.id)

@@ -61,8 +61,8 @@ import {
   type OverlayNetwork,
 } from '#wire/tables/network-table.ts'
 import { removedServicesOf, withRemovedServices } from './removed-services.ts'
-import { withReservedNames } from './reserved-names.ts'
 import { withRestarts } from './restarting-services.ts'
+import { withStoppingNames } from './stopping-names.ts'
 import { maySleep } from './serving-tasks.ts'
 import { compareText } from '#wire/tables/sorted-list.ts'
 
@@ -398,7 +398,7 @@ function deriveNetwork(
   const ended = [...abandoned, ...endpointsOf(true)]
   const current = { ...settings, endpoints: endpointsOf(false) }
   const withRemoved = withRemovedServices(current, removed, before, body.Isolation)
-  const withNames = withReservedNames(withRemoved, catalog, members.services, before)
+  const withNames = withStoppingNames(withRemoved, before)
   return withContainers(withNames, ended, context)
 }
 

@@ -6,10 +6,9 @@ import { containsPath } from '#model/formats/posix-path.ts'
 import { scheduleOf } from '#model/labels/schedule-labels.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { modeView } from '#model/service-mode.ts'
-import { withForcedUpdate } from '#model/service.ts'
 import type { SpecChange } from '#model/spec-changes.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
-import type { ServiceDependency } from './stack.ts'
+import type { ServiceDependency } from '#model/dependencies.ts'
 
 /** What these rules read of a plan's step. */
 interface OrderedStep {
@@ -116,29 +115,7 @@ export function withEarlyStops<Step extends OrderedStep>(
       isRequired: true,
     }))
     const dependencies = [...step.dependencies, ...added]
-    const spec = replacesTasks(step) ? step.spec : withForcedUpdate(step.spec)
-    byName.set(Name, { ...step, spec, action: 'update', dependencies, stopsBefore })
+    byName.set(Name, { ...step, action: 'update', dependencies, stopsBefore })
   }
   return [...byName.values()]
-}
-
-/**
- * Lists the steps that a deploy submits at once, and that the leader starts in order: those replicas, their
- * jobs, and what lies between them. So a deploy that is interrupted leaves no site stopped. The jobs come last.
- */
-export function stepsOrderedByLeader<Step extends OrderedStep>(steps: readonly Step[]): Step[] {
-  const ends = steps.flatMap(({ spec, stopsBefore }) =>
-    stopsBefore ? [spec.Name, ...stopsBefore] : [],
-  )
-  if (ends.length === 0) return []
-
-  const byName = new Map(steps.map((step) => [step.spec.Name, step]))
-  const awaited = new Set(ends.flatMap((name) => [...reachedFrom(name, byName)]))
-  const between = steps.filter(({ spec: { Name }, action }) => {
-    const isAfterEnd = !reachedFrom(Name, byName).isDisjointFrom(new Set(ends))
-    return action !== 'keep' && awaited.has(Name) && isAfterEnd
-  })
-  return between
-    .toReversed()
-    .toSorted((left, right) => Number(left.isAwaited) - Number(right.isAwaited))
 }

@@ -26,6 +26,8 @@ export interface DeployedService {
   readonly Traffic?: { readonly SpecReplicas?: number }
   readonly ServiceStatus?: { readonly RunningTasks: number } | undefined
   readonly Deploy?: { readonly HoldsGuard?: true }
+  /** It is outside the set that serves, and has no port. */
+  readonly Inactive?: string
 }
 
 /** A network of the cluster or of the node's engine, as the API lists it. */
@@ -79,7 +81,7 @@ export interface ServiceStep extends StackService {
    * failed or preceded a rotation, or that runs before or after a changed service.
    */
   readonly action: 'create' | 'update' | 'rerun' | 'keep'
-  /** The id of the existing service. Empty for `create`. */
+  /** The id of the service. Empty if it does not exist. */
   readonly id: string
   readonly changes: readonly SpecChange[]
   /** The names of the jobs and databases before which the service stops. */
@@ -111,7 +113,12 @@ export function planDeployment(
     .filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === stack.name)
     .filter(({ Spec }) => !stack.inactiveNames.includes(Spec.Name))
   const staying = options.prunes ? others.filter((each) => !orphans.includes(each)) : others
-  checkPorts(stack, staying, diagnostics)
+  const serving = state.services.filter(({ Inactive }) => Inactive === undefined)
+  checkPorts(
+    stack,
+    staying.filter((it) => serving.includes(it)),
+    diagnostics,
+  )
 
   for (const { kind, name, spec, at } of stack.data) {
     const stored = state.data.find((each) => each.kind === kind && each.name === name)
@@ -130,11 +137,11 @@ export function planDeployment(
   }
 
   const networks = stack.networks.filter((it) => isToBeCreated(it, stack, state, diagnostics))
-  const steps = withPortOrder(stack, state.services, diagnostics).map((service) =>
+  const steps = withPortOrder(stack, serving, diagnostics).map((service) =>
     planService(service, stack, state, diagnostics),
   )
   const withReruns = withJobReruns(steps, stack.services)
-  const services = stack.isSwarmCompatible ? withReruns : withEarlyStops(withReruns, state.services)
+  const services = stack.isSwarmCompatible ? withReruns : withEarlyStops(withReruns, serving)
   return { orphans, networks, data: state.data, services }
 }
 
@@ -270,9 +277,10 @@ function planService(
 ): ServiceStep {
   const { Name } = written.spec
   const current = state.services.find(({ Spec }) => Spec.Name === Name)
-  const service = stack.isSwarmCompatible ? written : withDefaults(written, stack, current?.Spec)
+  const served = current?.Inactive === undefined ? current?.Spec : undefined
+  const service = stack.isSwarmCompatible ? written : withDefaults(written, stack, served)
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
-  warnOfHostAccess(service, current?.Spec, diagnostics)
+  warnOfHostAccess(service, served, diagnostics)
   if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
 
   const remedy = `remove it first with \`meshctl service rm ${Name}\``
@@ -287,6 +295,9 @@ function planService(
       `the mode of ${Name} cannot change from ${modeOf(current.Spec)} to ${modeOf(spec)}; ${remedy}`,
     )
   }
+
+  if (served === undefined)
+    return { ...service, spec, action: 'create', id: current.ID, changes: [] }
 
   const changes = specChanges(
     withNetworkNames(comparableSpec(current, spec), state.networks),

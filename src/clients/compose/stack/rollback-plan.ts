@@ -1,7 +1,6 @@
-// Decides what `stack rollback` does with the services of a stack's last deploy.
+// Describes what a rollback does to each service.
 import { listOf } from '#model/formats/words.ts'
 import { effectiveSpecOf, namedAnonymousMountsOf } from '#model/anonymous-volumes.ts'
-import { deployNumberOf, lastDeployOf } from '#model/deploy-mark.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
@@ -10,7 +9,7 @@ import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import { withNetworkNames, type DeployedNetwork } from './plan.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 
-/** A service that returns to its previous spec. */
+/** A service that returns to an earlier spec. */
 interface RollbackStep {
   readonly service: ApiService
   /** The spec that it gets. */
@@ -23,59 +22,16 @@ interface RollbackStep {
   readonly endangersData: boolean
 }
 
-/** What happens to the services of the last deploy. Both lists are empty if no service has a mark. */
-export interface StackRollbackPlan {
-  /** In the reverse order of their updates, so that a port is free when its former holder returns. */
-  readonly steps: readonly RollbackStep[]
-  readonly skipped: readonly { readonly name: string; readonly reason: string }[]
-}
-
-/** Plans the rollback of the last deploy, from all services of one stack. */
-export function planStackRollback(
-  services: readonly ApiService[],
-  networks: readonly DeployedNetwork[],
-): StackRollbackPlan {
-  const deploy = lastDeployOf(services)
-  const written = services
-    .filter((service) => deploy > 0 && lastDeployOf([service]) === deploy)
-    .sort((left, right) => right.SpecVersion.Index - left.SpecVersion.Index)
-
-  const steps = []
-  const skipped = []
-  for (const service of written) {
-    const reason = findReasonToSkip(service, deploy)
-    if (reason === null) steps.push(planServiceRollback(service, networks))
-    else skipped.push({ name: service.Spec.Name, reason })
-  }
-  return { steps, skipped }
-}
-
-/** Plans the rollback in which the services of these names get the `specs` of a restore point. */
-export function planReturn(
+/** Plans the rollback in which the services of these names get `specs`. */
+export const planReturn = (
   services: readonly ApiService[],
   specs: readonly ServiceSpec[],
   networks: readonly DeployedNetwork[],
-): StackRollbackPlan {
-  const steps = services.flatMap((service) => {
+): RollbackStep[] =>
+  services.flatMap((service) => {
     const target = specs.find(({ Name }) => Name === service.Spec.Name)
     return target ? stepOf(service, target, networks) : []
   })
-  return { steps, skipped: [] }
-}
-
-function findReasonToSkip(
-  { Spec, PreviousSpec, UpdateStatus }: ApiService,
-  deploy: number,
-): string | null {
-  if (isJob(Spec.Mode)) return 'it is a job, and its run cannot be undone'
-  if (PreviousSpec !== undefined && deployNumberOf(PreviousSpec) !== deploy) return null
-
-  // Only the marks decide, because the rollback of a failed restart has the same status.
-  if (UpdateStatus?.State.startsWith('rollback_')) return 'it was rolled back since the deploy'
-  return PreviousSpec === undefined
-    ? 'it has no earlier version'
-    : 'it was changed since the deploy'
-}
 
 /** Plans the rollback of one service. */
 export const planServiceRollback = (
@@ -96,9 +52,9 @@ function stepOf(
     withNetworkNames(target, networks),
   ).filter(({ field }) => field !== `Labels.${stoppedLabel}`)
 
-  const isWriter = [effectiveSpecOf(service), target].some((it) =>
-    classifyMounts(it).some(writesData),
-  )
+  const isWriter =
+    !isJob(Spec.Mode) &&
+    [effectiveSpecOf(service), target].some((it) => classifyMounts(it).some(writesData))
   const isRisky = changes.some(({ field }) => field === 'Image' || field.startsWith('Secrets.'))
   return { service, target, changes, endangersData: isWriter && isRisky }
 }
@@ -116,8 +72,8 @@ export const describeEndangeredData = (steps: readonly RollbackStep[]): string[]
     })
 
 /** Describes the steps of a plan, one line for each change. */
-export const describeRollback = ({ steps }: StackRollbackPlan): string[] =>
+export const describeRollback = (steps: readonly RollbackStep[]): string[] =>
   steps.flatMap(({ service, changes }) => [
-    `roll back service ${service.Spec.Name}`,
+    `roll back ${isJob(service.Spec.Mode) ? 'job' : 'service'} ${service.Spec.Name}`,
     ...changes.map((change) => `  ${describeSpecChange(change)}`),
   ])

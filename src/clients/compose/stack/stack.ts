@@ -1,4 +1,5 @@
 // Converts a project to the objects of a stack.
+import type { ServiceDependency } from '#model/dependencies.ts'
 import type { FileTarget } from '#model/container-spec.ts'
 import type { IpamConfig, NetworkSpec, ServiceSpec } from '#model/docker.ts'
 import {
@@ -67,15 +68,6 @@ export interface StackService {
   /** The keys as the files have them, for the position of an error. */
   readonly written: ComposeService
   readonly at: SourcePosition
-}
-
-/** What must hold before a service is created or updated. */
-export interface ServiceDependency {
-  /** The name in the cluster of the service to wait for. */
-  readonly service: string
-  readonly condition: 'service_started' | 'service_healthy' | 'service_completed_successfully'
-  /** Whether a failure of that service holds back the dependent service. */
-  readonly isRequired: boolean
 }
 
 /** Converts a project. Returns null if it has errors, which are then in the diagnostics. */

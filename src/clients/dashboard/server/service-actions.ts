@@ -1,6 +1,6 @@
 // The changes that a browser can make to a service, and the plans that it must confirm first.
 import { hash } from 'node:crypto'
-import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
+import { type ServiceSpec } from '#model/docker.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { isJob, runsOnChange } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
@@ -146,7 +146,10 @@ async function rollBack(
   }
 
   const step = planServiceRollback(service, await client.call('GET /networks'))
-  const { offer, omitted = [] } = (await findRestorePoint(client, service)) ?? {}
+  const point = await readRestorePoint({ client }, service.ID)
+  const offer =
+    offerDataRollback(point, `meshctl service rollback --data ${Spec.Name}`) ?? undefined
+  const omitted = point && offer ? describeOmitted(point) : []
   const runsJob = runsOnChange(step.target, Spec) && !isStopped(Spec.Labels)
   const rerun = runsJob ? ['the earlier version of the job runs at once'] : []
   // A restart is no setting, so the changes do not show it.
@@ -185,19 +188,4 @@ async function checkProposal(
     Warnings: Warnings.map(hideRuleValues),
     Risks: risks.map(hideRuleValues),
   }
-}
-
-/** Words the restore point of a service's own update, or else that of its stack's deploy. */
-async function findRestorePoint(client: MeshClient, { ID, Spec }: ApiService) {
-  const stack = Spec.Labels?.[namespaceLabel]
-  const owners = [
-    { owner: ID, command: `service rollback --data ${Spec.Name}` },
-    ...(stack ? [{ owner: stack, command: `stack rollback --data ${stack}` }] : []),
-  ]
-  for (const { owner, command } of owners) {
-    const point = await readRestorePoint({ client }, owner)
-    const offer = offerDataRollback(point, command)
-    if (point !== null && offer !== null) return { offer, omitted: describeOmitted(point) }
-  }
-  return null
 }

@@ -1,6 +1,5 @@
-// `stack rollback --data` and `service rollback --data`: return the code and the data to the restore point.
+// `service rollback --data`: returns the code and the data to the restore point. `stack rollback --data` shares its words.
 import { describeObstacle, partialRollbackHint } from '#model/diagnosis/restore-point-rules.ts'
-import { isStopped } from '#model/labels/service-labels.ts'
 import { listOf } from '#model/formats/words.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { ApiService } from '#model/responses/objects.ts'
@@ -8,7 +7,8 @@ import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import { describeRollback, planReturn } from '../../compose/stack/rollback-plan.ts'
 import { checkChange } from '../access/check.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { confirm, type Session } from '../session/session.ts'
+import type { NamedRisk } from '../access/risk-texts.ts'
+import { confirm, type CliIo, type Session } from '../session/session.ts'
 import { convergeEach } from './converge.ts'
 import {
   describeAge,
@@ -31,11 +31,11 @@ export interface RollbackFlags extends WaitFlags {
   readonly dryRun?: boolean
 }
 
-/** The stack or the service that is rolled back. */
+/** The service that is rolled back. */
 export interface RollbackSubject {
-  /** Such as `stack shop`. */
+  /** Such as `service shop_db`. */
   readonly title: string
-  /** The name of the stack, or the id of the service. */
+  /** The id of the service. */
   readonly owner: string
   readonly services: readonly ApiService[]
 }
@@ -86,35 +86,50 @@ async function confirmPlan(
   flags: RollbackFlags,
 ): Promise<boolean> {
   const { client, io } = session
-  const { steps } = planReturn(services, point.Specs, await client.call('GET /networks'))
-  const stopped = steps.filter(
-    ({ changes, target }) => changes.length === 0 && isStopped(target.Labels),
-  )
-  const volumes = listOf(point.Volumes.map(({ Name }) => Name))
-  const lines = [
-    ...describeRollback({ steps: steps.filter((it) => !stopped.includes(it)), skipped: [] }),
-    ...stopped.map(({ service }) => `stop service ${service.Spec.Name}, which was created since`),
-    `return ${volumes} to the restore point ${describeAge(point)}`,
-    '  every write since then is taken out, and set aside for seven days',
-    ...(point.OtherUsers ?? []).map((name) => `  ${name} uses that data too, and restarts on it`),
-  ]
-  if (flags.dryRun === true || flags.yes !== true || !waitOptions(flags).isQuiet) {
-    io.out(`${lines.join('\n')}\n`)
-  }
-  for (const text of describeOmitted(point)) io.err(`warning: ${text}; that data stays as it is\n`)
+  const steps = planReturn(services, point.Specs, await client.call('GET /networks'))
+  const isShown = flags.dryRun === true || flags.yes !== true || !waitOptions(flags).isQuiet
+  for (const line of isShown ? describeRollback(steps) : []) io.out(`${line}\n`)
 
-  const lacking = point.Omitted.filter(({ IsExcluded }) => !IsExcluded).map(({ Name }) => Name)
-  const risk = {
-    id: `data:partial-rollback:${owner}`,
-    text: `${listOf(lacking)} would stay newer than ${volumes}`,
-    remedy: 'roll back without --data',
-  } as const
-  const style = { listsOn: 'out', risks: lacking.length > 0 ? [risk] : [] } as const
+  const style = { listsOn: 'out', risks: announceDataReturn(io, owner, point, isShown) } as const
   if (!(await checkChange(session, { Services: point.Specs }, flags, style))) {
     return false
   }
   if (flags.yes !== true) await confirm(session, 'Roll back the code and the data?')
   return true
+}
+
+/** Prints what a rollback does to the data, and returns its risk if the restore point lacks some. */
+export function announceDataReturn(
+  io: CliIo,
+  owner: string,
+  point: RestorePointReport,
+  isShown: boolean,
+): NamedRisk[] {
+  const volumes = listOf(point.Volumes.map(({ Name }) => Name))
+  const lines = [
+    `return ${volumes} to the restore point ${describeAge(point)}`,
+    '  every write since then is taken out, and set aside for seven days',
+    ...(point.OtherUsers ?? []).map((name) => `  ${name} uses that data too, and restarts on it`),
+  ]
+  if (isShown) io.out(`${lines.join('\n')}\n`)
+  for (const text of describeOmitted(point)) io.err(`warning: ${text}; that data stays as it is\n`)
+
+  const lacking = point.Omitted.filter(({ IsExcluded }) => !IsExcluded).map(({ Name }) => Name)
+  if (lacking.length === 0) return []
+  const text = `${listOf(lacking)} would stay newer than ${volumes}`
+  return [{ id: `data:partial-rollback:${owner}`, text, remedy: 'roll back without --data' }]
+}
+
+/** Returns the error of a rollback whose data has not returned, or only in part. */
+export function dataRollbackError(
+  title: string,
+  point: RestorePointReport | null | undefined,
+): CommandError {
+  const why = point?.Obstacle ? describeObstacle(point.Obstacle) : ''
+  if (point?.Phase !== 'failed')
+    return new CommandError(exitCodes.error, { what: `${title} was not rolled back`, why })
+  const what = `the code of ${title} was rolled back, but only a part of its data`
+  return new CommandError(exitCodes.error, { what, why, hint: partialRollbackHint })
 }
 
 /** Waits until the data has returned. */
@@ -133,17 +148,10 @@ async function waitForData(
   })
   if (point?.Phase === 'restored') return point
 
-  const why = point?.Obstacle ? describeObstacle(point.Obstacle) : ''
-  if (point?.Phase === 'failed') {
-    const what = `the code of ${title} was rolled back, but only a part of its data`
-    throw new CommandError(exitCodes.error, { what, why, hint: partialRollbackHint })
-  }
-  if (isOver()) {
-    throw new CommandError(exitCodes.error, { what: `${title} was not rolled back`, why })
-  }
+  if (isOver()) throw dataRollbackError(title, point)
   throw new CommandError(wasWatched ? exitCodes.notConverged : exitCodes.interrupted, {
     what: `stopped waiting; the rollback of ${title} continues in the background`,
-    why,
+    why: point?.Obstacle ? describeObstacle(point.Obstacle) : '',
     hint: 'repeat the command to wait again',
   })
 }
@@ -151,10 +159,9 @@ async function waitForData(
 function noRestorePoint(title: string, point: RestorePointReport | null): CommandError {
   const why =
     point === null
-      ? 'a deploy makes one if it replaces a task or runs a job, and it stays for seven days'
+      ? 'an update of its image makes one, and it stays for seven days'
       : ({
           restored: 'its data has already returned to it',
-          aborted: 'the last deploy could not make it',
           skipped: describeOmitted(point).join('; '),
         }[point.Phase as string] ?? 'it is still being made')
   return new CommandError(exitCodes.conflict, {

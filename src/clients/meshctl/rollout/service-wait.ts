@@ -52,7 +52,7 @@ export interface ServiceState extends ServicePoll {
 
 /** Why a wait has failed. `tasks` stands for the failures of `Convergence`. */
 export interface WaitFailure {
-  readonly kind: 'tasks' | 'replaced' | 'rejected' | 'removed' | 'timed-out'
+  readonly kind: 'tasks' | 'replaced' | 'removed' | 'timed-out'
   readonly error: CommandError
 }
 
@@ -76,17 +76,12 @@ export class ServiceWait {
   #iteration: number | null = null
   #isStale = false
 
-  /** Starts the timeout. Pass `release` if that watch has seen the awaited version already. */
-  constructor(
-    session: Session,
-    options: WaitOptions,
-    goal: WaitGoal,
-    release = new ReleaseWatch(session, options),
-  ) {
+  /** Starts the timeout. */
+  constructor(session: Session, options: WaitOptions, goal: WaitGoal) {
     this.#session = session
     this.goal = goal
     this.startedMs = session.io.nowMs()
-    this.release = release
+    this.release = new ReleaseWatch(session, options)
     this.#timer = new WaitTimer(options, this.startedMs)
     this.#canary = new CanaryWatch(session)
   }
@@ -123,13 +118,18 @@ export class ServiceWait {
     return imageVolumeWarnings(state.service, state.tasks)
   }
 
+  /** Makes the latest run of a job the awaited one. */
+  awaitLatestRun({ JobStatus }: ApiService): void {
+    this.#iteration = JobStatus?.JobIteration.Index ?? null
+  }
+
   /** Takes the result of one poll. */
   async observe(poll: ServicePoll): Promise<void> {
     const { service, tasks } = poll
     const { change, isDeploy } = this.goal
 
     // A deploy follows a job's latest run. Another command stays with the run that it has started.
-    if (isDeploy) this.#iteration = deployedRunOf(service)
+    if (isDeploy) this.#iteration = deployedRunOf(service) ?? this.#iteration
     else this.#iteration ??= requestedRunOf(service)
 
     // A command that has started no run cannot fail, so it does not read the log of an earlier run.
@@ -140,7 +140,8 @@ export class ServiceWait {
     this.#isStale = false
 
     const { convergence, job } = this.state
-    const awaitsVersion = isDeploy || (change === 'update' && job === undefined)
+    // The release of a deploy tells whether it was replaced.
+    const awaitsVersion = !isDeploy && change === 'update' && job === undefined
     if (awaitsVersion && this.release.fate === 'replaced') {
       return this.fail('replaced', replacedError(service.Spec.Name))
     }
@@ -158,10 +159,8 @@ export class ServiceWait {
       return { convergence: { ...last, isDone: true, failure: null }, job: { run: null } }
     }
 
-    // A repeated deploy changes nothing while the update of the first attempt goes on, but shares its outcome.
-    const sharesRollback = this.goal.isDeploy && this.release.fate === 'rolled-back'
-    const change = sharesRollback ? 'update' : this.goal.change
-    return { convergence: convergenceOf(service, tasks, current, change, this.goal.waitedMs) }
+    const { change, waitedMs } = this.goal
+    return { convergence: convergenceOf(service, tasks, current, change, waitedMs) }
   }
 
   /** Makes the progress unknown until the next `observe`. The service must then become stable again. */
@@ -172,15 +171,16 @@ export class ServiceWait {
   /**
    * Advances the timer. Call it after each poll, also after a poll without an answer.
    *
-   * @param timeoutError - Words the failure if the timeout has passed.
+   * @param timeoutError - Words the failure if the timeout has passed, or returns null to go on.
    */
   async checkTime(
-    timeoutError: (timeoutMs: number) => CommandError | Promise<CommandError>,
+    timeoutError: (timeoutMs: number) => CommandError | Promise<CommandError> | null,
   ): Promise<void> {
     if (this.failure !== null || this.needsNextPromotion) return
     this.#timer.observe(this.convergence, this.#session.io.nowMs())
     const { expiredMs } = this.#timer
-    if (expiredMs !== null) this.fail('timed-out', await timeoutError(expiredMs))
+    const error = expiredMs === null ? null : await timeoutError(expiredMs)
+    if (error !== null) this.fail('timed-out', error)
   }
 
   /** Ends the wait with an error. */

@@ -2,11 +2,16 @@
 // default, because the new code may have migrated the data, so a person must decide at once.
 import { lastBackupOf } from '#model/backup/repository.ts'
 import { humanDuration } from '#model/formats/units.ts'
+import { rollbackCommand } from '#model/releases/rollback-target.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { CommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { offerDataRollback, readRestorePoint } from '../../api-client/restore-point.ts'
+import {
+  offerDataRollback,
+  readRestorePoint,
+  readStackRestorePoint,
+} from '../../api-client/restore-point.ts'
 
 /**
  * Puts the outage, the way back and the age of the last backup into the first line of `failure`.
@@ -20,11 +25,14 @@ export async function siteDownError(
   isDeploy: boolean,
 ): Promise<CommandError> {
   const stack = isDeploy ? Spec.Labels?.[namespaceLabel] : undefined
-  const command = stack === undefined ? `service rollback ${Spec.Name}` : `stack rollback ${stack}`
-  const point = await readRestorePoint(session, stack ?? ID).catch(() => null)
+  const command =
+    stack === undefined ? `meshctl service rollback ${Spec.Name}` : rollbackCommand(stack, {})
+  const point = await (stack === undefined
+    ? readRestorePoint(session, ID).catch(() => null)
+    : readStackRestorePoint(session, stack))
   const offer = offerDataRollback(point, command.replace('rollback', 'rollback --data'))
   const codeOnly = async (): Promise<string> =>
-    `\`meshctl ${command}\` restores the previous version, but not its data (${await describeLastBackup(session, Spec.Name)})`
+    `\`${command}\` restores the previous version, but not its data (${await describeLastBackup(session, Spec.Name)})`
 
   const { what, why, hint } = failure.text
   return new CommandError(failure.exitCode, {

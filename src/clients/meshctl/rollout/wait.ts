@@ -17,7 +17,7 @@ const unplacedTimeoutMs = 60_000
 /** Time by which the default timeout outlasts a step of an update, so that the command reports the cluster's verdict. */
 const verdictMarginMs = 60_000
 /** Longest time past the timeout for which tasks that already run are still watched. It is the default of `monitor`. */
-const maxOvertimeMs = 5_000
+export const maxOvertimeMs = 5_000
 
 /** How to wait for a service. */
 export interface WaitOptions {

@@ -58,8 +58,9 @@ export async function setServicesState(
 /** Sets or removes the label, and returns whether that was a change. */
 const setStopped = (session: Session, id: string, wanted: boolean): Promise<boolean> =>
   retryOutOfSequence(async () => {
-    const { Version, Spec } = await findService(session, id)
-    if (isStopped(Spec.Labels) === wanted) return false
+    // A service that waits for its turn in a release is then to stay stopped.
+    const { Version, Spec, Inactive } = await findService(session, id)
+    if (isStopped(Spec.Labels) === wanted && Inactive === undefined) return false
     const spec = withStopped(Spec, wanted)
     printWarnings(session, await session.client.updateService(id, Version.Index, { spec }))
     return true

@@ -3,9 +3,9 @@ import { dependsOn, stopGroups } from '#model/dependencies.ts'
 import { listOf } from '#model/formats/words.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { ApiService } from '#model/responses/objects.ts'
+import { checkCondition, maxStartWaitMs } from '#model/start-conditions.ts'
 import { hasEnded } from '#model/task.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
-import { hasFailed } from '../output/progress.ts'
 import {
   defaultTimeoutMs,
   nullIfTransient,
@@ -19,16 +19,6 @@ import type { Session } from '../session/session.ts'
 type Service = Pick<ApiService, 'ID' | 'Spec'>
 
 const pollMs = 100
-
-/**
- * Longest wait for a dependency to start. Swarm ignores `depends_on`, so a dependency that does not
- * start must not block for long.
- */
-export const maxStartWaitMs = 30_000
-
-/** Sorts services so that each comes before those that it depends on. */
-export const inStopOrder = <T extends Service>(services: readonly T[]): T[] =>
-  stopGroups(services, ({ Spec }) => Spec).flat()
 
 /**
  * Looks up services by the names that a user gave, and returns the names in groups that stop one after
@@ -111,13 +101,13 @@ export async function waitUntilStarted(
   )
   if (awaited.length === 0) return
   await pollFor(session, awaited, maxStartWaitMs, async () => {
-    const started = (await tasksOf(session, awaited)).filter(
-      (it) =>
-        it.DesiredState !== 'remove' &&
-        it.IsVacated !== true &&
-        (['running', 'complete'].includes(it.Status.State) || hasFailed(it)),
+    const current = (await tasksOf(session, awaited)).filter(
+      (it) => it.DesiredState !== 'remove' && it.IsVacated !== true,
     )
-    return awaited.every(({ ID }) => started.some(({ ServiceID }) => ServiceID === ID))
+    return awaited.every(({ ID }) => {
+      const tasks = current.filter(({ ServiceID }) => ServiceID === ID)
+      return checkCondition('service_healthy', { needed: 1, tasks }) !== 'waiting'
+    })
   })
 }
 

@@ -4,13 +4,13 @@ import type { ServiceSpec } from '#model/docker.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import type { FlagValues } from '../flags/flag-values.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
-import { deployNumberOf } from '#model/deploy-mark.ts'
+import { releaseNumberOf } from '#model/service.ts'
 import { defaultRestartLabel } from '#model/default-restart.ts'
 import { withChoice } from '#model/deploy-notes.ts'
 
 /** Notes the settings that flags have chosen for a stack's service, so that they never count as defaults. */
 export function withNotedChoices(updated: ServiceSpec, flags: FlagValues): ServiceSpec {
-  if (deployNumberOf(updated) === 0) return updated
+  if (releaseNumberOf(updated) === 0) return updated
   const { [defaultRestartLabel]: _default, ...Labels } = updated.Labels ?? {}
   const spec = flags.text('restart-condition') ? { ...updated, Labels } : updated
   const isStartFirst = flags.text('update-order') === 'start-first'

@@ -1,7 +1,7 @@
 import type { Command, Option } from 'commander'
 import { checkOptions } from '../access/flags.ts'
 import { waitFlagOptions, withWaitFlags } from '../rollout/wait.ts'
-import { withLogFlags, withOptions } from '../flags/common-flags.ts'
+import { listFormatHelp, withLogFlags, withOptions } from '../flags/common-flags.ts'
 import { configOptions, deployOptions, fileOptions, removeOptions } from './flags.ts'
 import { addStackQueries } from './queries.ts'
 import { announceContext, type LocalSession } from '../session/connection.ts'
@@ -31,8 +31,9 @@ export function addStackCommands(
     )
     .action(lazy(async () => (await import('./deploy.ts')).deployStack))
   withWaitFlags(withOptions(stack.command('rollback <stack>'), checkOptions))
-    .description('Undo the last deploy of a stack, for the services that it updated')
-    .option('--data', 'Also return the data to the restore point that the deploy has made')
+    .description('Return a stack to what ran before its last deploy, or to an earlier release')
+    .option('--to <number>', 'The release to return to, from `stack history`')
+    .option('--data', 'Also return the data, to the newest restore point of that version')
     .option('-y, --yes', 'Do not ask for confirmation')
     .hook('preAction', () => announceContext(local))
     .action(lazy(async () => (await import('./rollback.ts')).rollBackStack))
@@ -43,6 +44,11 @@ export function addStackCommands(
   ).action(lazy(async () => (await import('./stack-files.ts')).showConfig))
 
   addStackQueries(stack, withSession)
+  stack
+    .command('history <stack>')
+    .description('List the releases of a stack')
+    .option('--format <format>', listFormatHelp)
+    .action(lazy(async () => (await import('./history.ts')).printHistory))
   withLogFlags(stack.command('logs <stack>'))
     .description('Print the logs of all services of a stack')
     .action(lazy(async () => (await import('./stacks.ts')).showStackLogs))

@@ -1,39 +1,30 @@
-// `stack deploy`: reads the cluster, plans, and applies the plan.
+// `stack deploy`: reads the cluster, plans, stores the release, and watches it.
 import { existsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { withAcceptedWriters } from '#model/volumes/foreign-writers.ts'
-import { namespaceLabel } from '#model/docker.ts'
-import {
-  describePlan,
-  planDeployment,
-  type ServiceStep,
-  type StackPlan,
-} from '../../compose/stack/plan.ts'
+import { describePlan, planDeployment, type StackPlan } from '../../compose/stack/plan.ts'
 import { describeDefaultRestart } from '../../compose/stack/default-restart.ts'
 import type { Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
-import { withDeployNumber } from '#model/deploy-mark.ts'
 import type { AccessProposal } from '#model/responses/access.ts'
 import { checkChange } from '../access/check.ts'
 import type { PinnedImage } from '../image/push.ts'
-import { hasRouteLabels } from '../output/service-urls.ts'
+import { hasRouteLabels, printUrls } from '../output/service-urls.ts'
 import { waitOptions, withRouteCheck, type WaitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
-import { idOfDeploy, numberOfDeploy } from './deploy-terms.ts'
 import { withExposedPorts } from './exposed-ports.ts'
 import { findPortRisks } from './port-risks.ts'
 import { resolveImages } from './resolve-images.ts'
-import { rollOut } from './rollout.ts'
+import { watchRollout } from './rollout.ts'
+import { submitDeploy, type PlannedDeploy } from './submit.ts'
+import { printStoredWarnings } from './stored-warnings.ts'
 import { loadStack, orFail } from './stack-files.ts'
-import { prepare, putData, readServices } from './stack-objects.ts'
+import { putData, readServices } from './stack-objects.ts'
 import { findSwapRisks } from './swap-risks.ts'
-import { drawTicket, redeemTicket, reserveNames } from './ticket.ts'
 import { withTraefikSiteDefaults } from './traefik-sites.ts'
 import { validatePlan } from './validate-plan.ts'
-import { withDeployNotes } from '#model/deploy-notes.ts'
-import { describeAnonymous, notesOf } from '../../compose/stack/deploy-notes.ts'
-import { createMissingFolders, uploadCopies } from './project-mounts.ts'
+import { describeAnonymous } from '../../compose/stack/deploy-notes.ts'
 
 /** One run of the command: its flags, and the stack as its files define it. */
 interface DeployRequest {
@@ -43,14 +34,6 @@ interface DeployRequest {
   readonly prunes: boolean
   readonly isDryRun: boolean
   readonly loaded: Awaited<ReturnType<typeof loadStack>>
-}
-
-/** A plan, with the stack whose images are pinned, and the state of the cluster that it was made for. */
-interface PlannedDeploy {
-  readonly stack: Stack
-  readonly state: Awaited<ReturnType<typeof readState>>
-  readonly plan: StackPlan
-  readonly registryAuths: ReadonlyMap<string, string | null>
 }
 
 /** `stack deploy`. */
@@ -67,7 +50,7 @@ export async function deployStack(
 
   const loaded = await loadStack(session, name, flags)
   const request = { session, flags, wait, prunes, isDryRun, loaded }
-  const ticket = isDryRun ? null : await drawTicket(session, loaded.name)
+  const ticket = isDryRun ? null : await client.call('GET /mesh/releases/{}/ticket', loaded.name)
   if (name === undefined && !wait.isQuiet) {
     io.err(
       `The stack is named ${loaded.name}, as in Compose. To choose a name, add it to the command.\n`,
@@ -78,7 +61,7 @@ export async function deployStack(
 
   // Show the plan, and stop at its risks.
   const planned = await planDeploy(request, await buildImages(request))
-  const { stack, state, plan, registryAuths } = planned
+  const { stack, state, plan } = planned
   const mountLines = [...loaded.mounts.lines, ...describeAnonymous(stack, state.services)]
   const hasChanges = printPlan(request, plan, mountLines)
   const risks = [
@@ -90,27 +73,32 @@ export async function deployStack(
   const goesOn = await checkChange(session, proposalOf(plan, prunes), options, style)
   if (!goesOn || ticket === null) return
 
-  // No older deploy can write from here on.
-  const { Token: fence, IsContended } = await redeemTicket(session, ticket, stack)
-  const { steps, deployId } = await prepareRollout(request, planned, {
-    fence,
-    isContended: IsContended,
-  })
-  await reserveNames(session, ticket, stack, steps)
+  const submission = {
+    ticket,
+    prunes,
+    acceptedRisks: wait.acceptedRisks ?? [],
+    mounts: loaded.mounts,
+  }
+  const stored = await submitDeploy(session, planned, submission)
   const isDetached = flags.isOn('detach') === true
-  await rollOut(session, stack.name, steps, {
-    ...wait,
-    isDetached,
-    deployId,
-    hasPruned: prunes && plan.orphans.length > 0,
-    registryAuths,
-    fence,
-  })
+  await using _routeWarnings = printStoredWarnings(session, stack, stored, isDetached)
+  if (stored.Number !== null && !wait.isQuiet) io.out(`deploying release ${stored.Number}\n`)
+  if (isDetached) return
+
+  const names = stack.services.map(({ spec }) => spec.Name)
+  const rollout = { stack: stack.name, number: stored.Number, names, isRollback: false }
+  const { waits } = await watchRollout(session, rollout, wait)
+  if (wait.isQuiet) return
+
+  io.out(`stack ${stack.name} converged\n`)
+  const deployed = waits.flatMap(({ state: last }) =>
+    last === null ? [] : { service: last.service, tasks: last.convergence.progress.tasks },
+  )
+  await printUrls(session, deployed, await client.call('GET /nodes'))
 
   // The nodes have found the images' `VOLUME`s only now.
-  if (isDetached || wait.isQuiet || !hasChanges) return
-  const deployed = await client.services({ label: [`${namespaceLabel}=${stack.name}`] })
-  for (const line of describeAnonymous(stack, state.services, deployed)) {
+  const services = deployed.map(({ service }) => service)
+  for (const line of hasChanges ? describeAnonymous(stack, state.services, services) : []) {
     if (!mountLines.includes(line)) io.out(`${line}\n`)
   }
 }
@@ -178,7 +166,7 @@ function printPlan(
   plan: StackPlan,
   mountLines: readonly string[],
 ): boolean {
-  for (const { Spec } of prunes ? [] : plan.orphans) {
+  for (const { Spec } of prunes ? [] : plan.orphans.filter(({ Inactive }) => !Inactive)) {
     const effect = hasRouteLabels({ Spec })
       ? ', but it keeps its routes and still serves their requests'
       : ''
@@ -191,46 +179,6 @@ function printPlan(
   const restartNote = describeDefaultRestart(plan.services)
   if (restartNote !== null) io[wait.isQuiet ? 'err' : 'out'](`${restartNote}\n`)
   return lines.length > 0
-}
-
-/**
- * Creates all that the services need, and returns the steps of their rollout.
- *
- * @param isContended - Another deploy may have written since the plan was made.
- */
-async function prepareRollout(
-  { session, prunes, loaded }: DeployRequest,
-  { stack, state, plan }: PlannedDeploy,
-  { fence, isContended }: { readonly fence: string; readonly isContended: boolean },
-): Promise<{ steps: ServiceStep[]; deployId: string | null }> {
-  const services = isContended ? await readServices(session, loaded) : state.services
-  const known = isContended ? await putData(session, loaded, { isDryRun: true }) : state.data
-  const members = services.filter(({ Spec }) => Spec.Labels?.[namespaceLabel] === loaded.name)
-
-  createMissingFolders(loaded.mounts)
-  await uploadCopies(session, loaded.mounts, known)
-  await prepare(session, plan, { prunes, fence })
-  const changed = stack.data.filter(({ kind, name }) =>
-    known.some((each) => each.kind === kind && each.name === name && each.outcome !== 'unchanged'),
-  )
-  const data = [
-    ...known.filter(({ outcome }) => outcome === 'unchanged'),
-    ...(await putData(session, { ...stack, data: changed }, { isDryRun: false, fence })),
-  ]
-
-  // The second plan has the ids of the versions that were just created.
-  const final = planDeployment(stack, { ...state, services, data }, { prunes }, new Diagnostics())
-  const number = numberOfDeploy(members, final.services)
-  const steps = final.services.map((it) => {
-    const { nodes, folders } = loaded.mounts
-    const notes = { ...notesOf(stack, it, nodes), folders: folders.get(it.spec.Name) }
-    const noted = withDeployNotes(it.spec, notes)
-    return { ...it, spec: withDeployNumber(noted, number) }
-  })
-
-  // A first deploy has nothing to go back to.
-  const goesBack = !stack.isSwarmCompatible && members.length > 0
-  return { steps, deployId: goesBack ? idOfDeploy(members, fence) : null }
 }
 
 const withWriters = (stack: Stack, accepted: readonly string[] | undefined): Stack => ({

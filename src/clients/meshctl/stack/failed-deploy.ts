@@ -1,94 +1,65 @@
-// Ends a deploy that has failed: says what went back and what stays, or lets a person decide about changed data.
-import { listOf } from '#model/formats/words.ts'
-import { isJob } from '#model/jobs/job.ts'
-import type { ApiService, ApiServiceDeploy } from '#model/responses/objects.ts'
-import type { RestorePointReport } from '#model/responses/restore-points.ts'
-import { awaitsReturn, hasFailedDeploy, isBeingChecked } from '#model/service-deploy.ts'
+// Ends a deploy that has failed: says how its data can return too, or lets a person decide about changed data.
+import { rollbackCommand } from '#model/releases/rollback-target.ts'
+import type { ApiService } from '#model/responses/objects.ts'
+import type { ReleaseProgress, ServiceProgressReport } from '#model/responses/releases.ts'
 import {
   describeReturnedData,
   isComplete,
-  readRestorePoint,
+  readStackRestorePoint,
 } from '../../api-client/restore-point.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
 import type { WaitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
-/** A service that the deploy has written. */
-export type DeployedMember = ApiService & { readonly Deploy: ApiServiceDeploy }
-
-/**
- * Where a deploy is after a failure.
- *
- * - `deciding`: the leader compares data, or has yet to take a service back.
- * - `paused`: a service waits for a person.
- * - `returned`: each service has begun its rollback, or stays for a reason.
- */
-export function verdictOf(
-  members: readonly DeployedMember[],
-): 'deciding' | 'paused' | 'returned' | null {
-  const deploys = members.map(({ Deploy }) => Deploy)
-  if (!deploys.some(hasFailedDeploy)) return null
-  if (deploys.some(({ State }) => State === 'paused')) return 'paused'
-  const isDeciding = deploys.some((it) => isBeingChecked(it) || awaitsReturn(it))
-  return isDeciding ? 'deciding' : 'returned'
-}
-
-const namesOf = (members: readonly DeployedMember[]): string =>
-  listOf(members.map(({ Spec }) => Spec.Name))
-
-/** Words what has become of the services that have not failed themselves. */
-export function describeOthers(members: readonly DeployedMember[]): string[] {
-  const others = members.filter(({ Deploy, Spec }) => !hasFailedDeploy(Deploy) && !isJob(Spec.Mode))
-  const returned = others.filter(({ Deploy }) => Deploy.State === 'returned')
-  const stopped = returned.filter(({ Deploy }) => Deploy.IsNew)
-  const rolledBack = returned.filter(({ Deploy }) => !Deploy.IsNew)
-  const waiting = others.filter(({ Deploy }) => awaitsReturn(Deploy))
-  return [
-    rolledBack.length > 0 ? `also rolled back: ${namesOf(rolledBack)}` : [],
-    stopped.length > 0 ? `stopped, because this deploy has created it: ${namesOf(stopped)}` : [],
-    waiting.length > 0 ? `the new version stays in ${namesOf(waiting)}` : [],
-    others.flatMap(({ Spec, Deploy: { State, Obstacle } }) =>
-      State === 'stays' ? `warning: ${Spec.Name} keeps its new version, because ${Obstacle}` : [],
-    ),
-  ].flat()
-}
-
 /** Returns the error of a deploy that has gone back. Its last line says that the data has not. */
 export function returnedError(
   failure: CommandError,
-  stack: string,
-  point: RestorePointReport | null,
+  { Stack, WayBack, RestorePoint: point }: ReleaseProgress,
 ): CommandError {
+  const command = rollbackCommand(Stack, { To: WayBack, HasData: true })
   const data =
     point?.Phase === 'ready' &&
-    `The stack's data stays as this deploy has left it; \`meshctl stack rollback --data ${stack}\` returns ${describeReturnedData(point)}`
+    `The stack's data stays as this deploy has left it; \`${command}\` returns ${describeReturnedData(point)}`
   const hint = [failure.text.hint, data].filter(Boolean).join('. ')
   return new CommandError(exitCodes.rolledBack, { ...failure.text, hint })
+}
+
+/** A release that waits for a decision about the data of one service. */
+interface PausedDeploy {
+  readonly release: ReleaseProgress
+  readonly paused: ServiceProgressReport
+  /** The failure of the update or the job. */
+  readonly why: string
 }
 
 /**
  * Asks at a terminal whether code and data go back, only the code, or neither, and does that.
  *
- * @param why - The failure of the update or the job.
  * @returns The error to end with. Without an answer, it has one command.
  */
 export async function decidePausedDeploy(
   session: Session,
-  { stack, paused, why }: { stack: string; paused: ApiService; why: string },
+  { release, paused, why }: PausedDeploy,
   options: WaitOptions,
 ): Promise<CommandError> {
-  const { io } = session
-  const point = await readRestorePoint(session, stack).catch(() => null)
+  const { client, io } = session
+  const { Stack: stack } = release
+  const point = await readStackRestorePoint(session, stack)
   const data = point !== null && isComplete(point) ? describeReturnedData(point) : null
-  const what = `${paused.Spec.Name} has failed, and was not rolled back, because ${paused.Deploy?.Obstacle}`
+  const fact = paused.IsOwn ? 'has failed, and was not rolled back' : 'was not started again'
+  const what = `${paused.Name} ${fact}, because ${paused.Obstacle}`
 
   // Some CI runners give a job a terminal, and standard input has ended if the file came from there.
   const isAttended = io.isTerminal && !io.env['CI'] && !io.input().readableEnded
   const choice = isAttended ? await ask(session, what, data) : null
   if (choice === null) {
-    const hint = describeWayBack(stack, paused, data)
-    return new CommandError(exitCodes.error, { what, why, hint })
+    const service = await client.call('GET /services/{}', paused.Name).catch(() => null)
+    return new CommandError(exitCodes.error, {
+      what,
+      why,
+      hint: describeWayBack(release, service, data),
+    })
   }
 
   const { rollBackStack } = await import('./rollback.ts')
@@ -98,12 +69,17 @@ export async function decidePausedDeploy(
 }
 
 /** Words one command. While only a service without visitors is down, the site confirms writes that `--data` would take out. */
-function describeWayBack(stack: string, paused: ApiService, data: string | null): string {
-  const hasVisitors = hasRouteLabels(paused) || Boolean(paused.Endpoint.Ports?.length)
+function describeWayBack(
+  { Stack, WayBack: To }: ReleaseProgress,
+  paused: ApiService | null,
+  data: string | null,
+): string {
+  const hasVisitors =
+    paused !== null && (hasRouteLabels(paused) || Boolean(paused.Endpoint.Ports?.length))
   if (data !== null && hasVisitors) {
-    return `\`meshctl stack rollback --data ${stack}\` returns the code, and ${data}`
+    return `\`${rollbackCommand(Stack, { To, HasData: true })}\` returns the code, and ${data}`
   }
-  const codeOnly = `\`meshctl stack rollback ${stack}\` returns only the code, which may not work with that data`
+  const codeOnly = `\`${rollbackCommand(Stack, { To })}\` returns only the code, which may not work with that data`
   return data === null ? codeOnly : `${codeOnly}; with --data it also returns ${data}`
 }
 

@@ -4,6 +4,7 @@ import type { Command } from 'commander'
 import { namespaceLabel } from '#model/docker.ts'
 import type { ListFilters } from '#model/responses/endpoints/requests.ts'
 import type { ApiService } from '#model/responses/objects.ts'
+import { nullIfNotFound } from '../../api-client/client-error.ts'
 import { listFormatHelp, withListFlags, withPsFlags } from '../flags/common-flags.ts'
 import { printListing, type ListingOptions } from '../output/listing.ts'
 import type { TaskListingOptions } from '../output/task-listing.ts'
@@ -35,14 +36,23 @@ export const noSuchStack = (stack: string): CommandError =>
     hint: 'list the stacks with `meshctl stack ls`',
   })
 
-/** `stack ls`: lists the stacks, each with its number of services. */
+/** `stack ls`: lists the stacks, each with its number of services and its newest release. */
 async function listStacks({ client, io }: Session, flags: ListingOptions): Promise<void> {
-  const services = await client.services({ label: [namespaceLabel] })
+  const [services, releases] = await Promise.all([
+    client.services({ label: [namespaceLabel] }),
+    // A manager has no releases until it is upgraded.
+    client.call('GET /mesh/releases').catch(nullIfNotFound),
+  ])
   const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[namespaceLabel] ?? '')
-  const rows = [...stacks.keys()]
-    .sort()
-    .map((Name) => ({ fields: { Name, Services: String(stacks.get(Name)?.length) } }))
-  printListing(io, { Name: 'NAME', Services: 'SERVICES' }, rows, flags)
+  const newest = new Map(releases?.map((release) => [release.Stack, release]))
+
+  const rows = [...stacks.keys()].sort().map((Name) => {
+    const { Number: number = '', State = '' } = newest.get(Name) ?? {}
+    const Services = String(stacks.get(Name)?.length)
+    return { fields: { Name, Services, Release: String(number), State } }
+  })
+  const columns = { Name: 'NAME', Services: 'SERVICES', Release: 'RELEASE', State: 'STATE' }
+  printListing(io, columns, rows, flags)
 }
 
 /**

@@ -1,94 +1,151 @@
-// `stack rollback`: undoes the last deploy of a stack.
+// `stack rollback`: deploys an earlier state of a stack.
+import { listOf } from '#model/formats/words.ts'
+import { isJob } from '#model/jobs/job.ts'
+import { rollbackCommand, type RollbackChoice } from '#model/releases/rollback-target.ts'
 import type { ApiService } from '#model/responses/objects.ts'
-import { retryOutOfSequence } from '../../api-client/client-error.ts'
+import type { RollbackPlan } from '#model/responses/releases.ts'
+import { refusalOf } from '../../api-client/client-error.ts'
+import { describeSetAside, offerDataRollback } from '../../api-client/restore-point.ts'
 import {
   describeEndangeredData,
   describeRollback,
-  planStackRollback,
-  type StackRollbackPlan,
+  planReturn,
 } from '../../compose/stack/rollback-plan.ts'
 import { checkChange } from '../access/check.ts'
-import { convergeEach } from '../rollout/converge.ts'
-import { rollBackWithData, type RollbackFlags } from '../rollout/data-rollback.ts'
-import { offerDataRollback, readRestorePoint } from '../../api-client/restore-point.ts'
+import type { NamedRisk } from '../access/risk-texts.ts'
+import { announceDataReturn, type RollbackFlags } from '../rollout/data-rollback.ts'
 import { waitOptions } from '../rollout/wait.ts'
-import { CommandError, exitCodes } from '../session/command-error.ts'
-import { confirm, forEachItem, printWarnings, type Session } from '../session/session.ts'
+import { conflictError, invalidValue } from '../session/command-error.ts'
+import { confirm, type Session } from '../session/session.ts'
+import { printHistory } from './history.ts'
 import { servicesOfStack } from './queries.ts'
+import { watchRollout } from './rollout.ts'
+
+/** The flags of `stack rollback`. */
+interface StackRollbackFlags extends RollbackFlags {
+  readonly to?: string | undefined
+}
 
 /**
- * Rolls back the services that the stack's last deploy has updated, and then waits for them unless
- * `--detach` is set. A service that is refused does not hold back the other services.
+ * Shows the plan, asks, and then waits for the release unless `--detach` is set. If this rollback with data is
+ * going on already, it only waits.
  *
- * @throws CommandError (conflict) if no service is left to roll back.
+ * @throws CommandError (conflict) if there is nothing to return to.
  */
 export async function rollBackStack(
   session: Session,
   stack: string,
-  flags: RollbackFlags,
+  flags: StackRollbackFlags,
 ): Promise<void> {
   const { client, io } = session
   const wait = waitOptions(flags)
-  const members = await servicesOfStack(session, stack)
-  if (flags.data === true) {
-    return rollBackWithData(
-      session,
-      { title: `stack ${stack}`, owner: stack, services: members },
-      flags,
+  const choice = { To: parseNumber(flags.to), HasData: flags.data === true }
+  const services = await servicesOfStack(session, stack)
+  const plan = await readPlan(session, stack, choice)
+
+  let number: number | null = plan.Newest
+  if (!plan.IsGoingOn) {
+    if (!(await confirmPlan(session, { stack, choice, plan, services }, flags))) return
+    const body = { ...choice, Newest: plan.Newest, RestorePoint: plan.RestorePoint?.ID }
+    number = (await client.call('POST /mesh/releases/{}/rollback', stack, { body })).Number
+  }
+  if (flags.detach === true || flags.dryRun === true) return
+
+  // The data restarts services that get no other spec.
+  const serving = services.filter(
+    ({ Spec, Inactive }) => !Inactive && !plan.Stopped.includes(Spec.Name),
+  )
+  const specs = [...plan.Specs, ...(choice.HasData ? serving.map(({ Spec }) => Spec) : [])]
+  const names = [...new Set(specs.filter(({ Mode }) => !isJob(Mode)).map(({ Name }) => Name))]
+  const { release } = await watchRollout(session, { stack, number, names, isRollback: true }, wait)
+
+  if (wait.isQuiet) return
+  if (release?.RestorePoint) io.out(`${describeSetAside(release.RestorePoint)}\n`)
+  io.out(`stack ${stack} rolled back${choice.HasData ? ', with its data' : ''}\n`)
+}
+
+function parseNumber(text: string | undefined): number | undefined {
+  if (text === undefined) return undefined
+  if (/^[1-9]\d{0,8}$/.test(text)) return Number(text)
+  throw invalidValue('--to', text, 'give the number of a release from `meshctl stack history`')
+}
+
+/** Asks for the plan. After another person's rollback, the history shows what has happened. */
+const readPlan = (
+  session: Session,
+  stack: string,
+  { To, HasData }: RollbackChoice,
+): Promise<RollbackPlan> =>
+  session.client
+    .call('GET /mesh/releases/{}/rollback', stack, { query: { to: To, data: HasData } })
+    .catch(async (error: unknown) => {
+      if (refusalOf(error)?.code === 'api/rolled-back') await printHistory(session, stack, {})
+      throw error
+    })
+
+/** A rollback that a person is to confirm. */
+interface ProposedRollback {
+  readonly stack: string
+  readonly choice: RollbackChoice
+  readonly plan: RollbackPlan
+  readonly services: readonly ApiService[]
+}
+
+/** Prints what a rollback does, and asks if it endangers data. Returns false for a dry run. */
+async function confirmPlan(
+  session: Session,
+  { stack, choice, plan, services }: ProposedRollback,
+  flags: RollbackFlags,
+): Promise<boolean> {
+  const { client, io } = session
+  const { Target, Specs, Stopped, RestorePoint } = plan
+  const point = choice.HasData ? RestorePoint : undefined
+  const target = `${Target.IsBefore ? 'what ran before ' : ''}release ${Target.Number}`
+  if (Specs.length + Stopped.length === 0 && point === undefined && !plan.IsUnfinished) {
+    throw conflictError(
+      `stack ${stack} already runs ${target}`,
+      `see \`meshctl stack history ${stack}\``,
     )
   }
 
-  const plan = planStackRollback(members, await client.call('GET /networks'))
-  const offer = offerDataRollback(
-    await readRestorePoint(session, stack),
-    `stack rollback --data ${stack}`,
-  )
+  const offer = point
+    ? null
+    : offerDataRollback(RestorePoint ?? null, rollbackCommand(stack, { ...choice, HasData: true }))
   if (offer !== null) io.err(`warning: this leaves the data as it is; ${offer}\n`)
 
-  for (const { name, reason } of plan.skipped) io.out(`skip ${name}: ${reason}\n`)
-  if (plan.steps.length === 0) throw nothingToRollBack(stack, plan)
-  if (flags.dryRun === true || !wait.isQuiet) io.out(`${describeRollback(plan).join('\n')}\n`)
+  const serving = services.filter(({ Inactive }) => Inactive === undefined)
+  const steps = planReturn(serving, Specs, await client.call('GET /networks'))
+  const started = Specs.filter(({ Name }) => !serving.some(({ Spec }) => Spec.Name === Name))
+  const lines = [
+    `return to ${target}`,
+    ...describeRollback(steps.filter(({ changes }) => changes.length > 0)),
+    ...started.map(({ Name }) => `bring back service ${Name}`),
+    ...Stopped.map((name) => `stop service ${name}, which was created since`),
+  ]
+  const asks = point !== undefined && flags.yes !== true
+  const isShown = flags.dryRun === true || flags.quiet !== true || asks
+  if (isShown) io.out(`${lines.join('\n')}\n`)
 
-  const dangers = describeEndangeredData(plan.steps)
+  const ofData = point ? announceDataReturn(io, stack, point, isShown) : []
+  const dangers = point ? [] : describeEndangeredData(steps)
   for (const warning of dangers) io.err(`warning: ${warning}\n`)
-  const services = plan.steps.map(({ service }) => service)
-  const RolledBackServices = services.map(({ Spec }) => Spec.Name)
-  if (!(await checkChange(session, { RolledBackServices }, flags, { listsOn: 'out' }))) return
-  // The deploy has said what a rollback risks, and a question would only lengthen the outage.
+  const style = { listsOn: 'out', risks: [...plan.Undone.map(riskOfUndoing), ...ofData] } as const
+  if (!(await checkChange(session, { Services: Specs, RemovedServices: Stopped }, flags, style)))
+    return false
+
+  // A paused deploy has said what a rollback risks, and a question would only lengthen the outage.
   const isPaused = services.some(({ Deploy }) => Deploy?.State === 'paused')
-  if (dangers.length > 0 && !isPaused && flags.yes !== true) await confirm(session, 'Roll back?')
-
-  await forEachItem(services, session, (service) => submitRollback(session, service))
-  if (flags.detach === true) return
-  await convergeEach(session, new Map(services.map(({ ID }) => [ID, 'rollback'])), wait)
-  if (!wait.isQuiet) io.out(`stack ${stack} rolled back\n`)
+  if (asks) await confirm(session, 'Roll back the code and the data?')
+  else if (dangers.length > 0 && !isPaused && flags.yes !== true)
+    await confirm(session, 'Roll back?')
+  return true
 }
 
-/** Rolls back a service, unless its spec has changed since the plan: a second rollback undoes the first. */
-function submitRollback(session: Session, planned: ApiService): Promise<void> {
-  const { client } = session
-  return retryOutOfSequence(async () => {
-    const { ID, Version, Spec, SpecVersion } = await client.call('GET /services/{}', planned.ID)
-    if (SpecVersion.Index !== planned.SpecVersion.Index) {
-      throw new CommandError(exitCodes.conflict, {
-        what: `service ${Spec.Name} was not rolled back`,
-        why: 'it has changed while this command ran',
-        hint: `see \`meshctl service inspect --pretty ${Spec.Name}\``,
-      })
-    }
-    printWarnings(
-      session,
-      await client.rollBackService(ID, Version.Index, Spec, { isPreviewed: true }),
-    )
-  })
-}
-
-const nothingToRollBack = (stack: string, { skipped }: StackRollbackPlan): CommandError =>
-  new CommandError(exitCodes.conflict, {
-    what: `stack ${stack} has nothing to roll back`,
-    why:
-      skipped.length > 0
-        ? 'only the last deploy can be undone, and all its services are skipped'
-        : 'its last deploy is not known, because docker does not mark the services',
-    hint: 'deploy the earlier files again, or use `meshctl service rollback SERVICE`',
-  })
+const riskOfUndoing = ({ Name, Fields }: RollbackPlan['Undone'][number]): NamedRisk => ({
+  id: `by-hand:${Name}`,
+  text:
+    Fields.length === 0
+      ? `${Name} was created by hand, and would stop`
+      : `${listOf(Fields)} of ${Name} ${Fields.length === 1 ? 'was' : 'were'} changed by hand, and would be undone`,
+  remedy: 'make the change again after the rollback',
+})

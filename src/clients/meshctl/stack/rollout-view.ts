@@ -1,4 +1,4 @@
-// What `stack deploy` prints while it waits: one line for each service.
+// What `stack deploy` and `stack rollback` print while they wait: one line for each service.
 import { oneLine } from '#mesh/base/mesh-error.ts'
 import { LiveLines } from '../output/progress-view.ts'
 import { repetitionKey } from '../output/progress.ts'
@@ -7,7 +7,6 @@ import { isUnplaced, type ServiceWait } from '../rollout/service-wait.ts'
 import type { WaitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { CliIo } from '../session/session.ts'
-import { wholeDeploy } from './rollout-entries.ts'
 import { describeLastState, hasUnusualError, servesNewVersion, statusOf } from './service-state.ts'
 
 const maxLiveLines = 20
@@ -15,11 +14,11 @@ const maxLiveLines = 20
 /** One service of the stack. */
 export interface RolloutRow {
   readonly name: string
-  /** Null until the service is submitted. */
+  /** Null until its turn has come. */
   readonly wait: ServiceWait | null
-  /** The dependency whose failure kept the service from being submitted. */
-  readonly blockedBy: string | null
-  /** The dependencies that a service waits for before it is submitted. */
+  /** The release has failed before its turn. */
+  readonly isSkipped: boolean
+  /** The services that it waits for before its turn. */
   readonly awaited: readonly string[]
 }
 
@@ -108,11 +107,15 @@ export class StackWaitView {
     this.#live?.end()
   }
 
-  /** Returns the error for the timeout of one service. */
-  timeoutError(name: string, wait: ServiceWait, timeoutMs: number): CommandError {
+  /**
+   * Returns the error for the timeout of one service.
+   *
+   * @param timeoutMs - Absent if the leader has given the service up.
+   */
+  timeoutError(name: string, wait: ServiceWait, timeoutMs?: number): CommandError {
     const isExplained = this.#explained.get(wait) === pendingStateOf(wait)
     return new CommandError(exitCodes.notConverged, {
-      what: `service ${name} did not converge within ${timeoutMs / 1000} s`,
+      what: `service ${name} did not converge ${timeoutMs === undefined ? 'in time' : `within ${timeoutMs / 1000} s`}`,
       why: wait.canaryLines[0] ?? describeLastState(wait.state),
       hint: (isExplained && wait.explanation.Hint) || `meshctl service ps --no-trunc ${name}`,
     })
@@ -144,11 +147,10 @@ function liveLinesOf(rows: readonly RolloutRow[]): string[] {
 const isDone = ({ wait }: RolloutRow): boolean =>
   wait?.convergence?.isDone === true && (wait.failure === null || wait.failure.kind === 'tasks')
 
-function linesOf({ wait, blockedBy, awaited }: RolloutRow): readonly string[] {
-  if (blockedBy === wholeDeploy) return ['skipped, because the deploy has failed']
-  if (blockedBy !== null) return [`skipped, because ${blockedBy} is not ready`]
+function linesOf({ wait, isSkipped, awaited }: RolloutRow): readonly string[] {
+  if (isSkipped) return ['skipped, because the deploy has failed']
   if (wait === null) {
-    return [awaited.length === 0 ? 'submitting' : `waiting for ${awaited.join(', ')}`]
+    return [awaited.length === 0 ? 'waiting for its turn' : `waiting for ${awaited.join(', ')}`]
   }
   const isOnTrial = wait.canaryLines.length > 0 && wait.failure === null
   return isOnTrial ? wait.canaryLines : [statusOf(wait).text]

@@ -12,20 +12,18 @@ interface StatusLine {
   readonly key?: string | undefined
 }
 
-/** Describes a service that was submitted. */
+/** Describes a service whose turn has come. */
 export function statusOf(wait: ServiceWait): StatusLine {
   const { state, failure } = wait
   switch (failure?.kind) {
-    case 'rejected':
     case 'removed':
-      return { text: failure.kind }
     case 'replaced':
-      return { text: 'replaced by a later deploy' }
+      return { text: failure.kind }
     case 'timed-out':
       return { text: `timed out, ${failure.error.text.why}` }
     case 'tasks':
     case undefined:
-      return state === null ? { text: 'submitted' } : describeState(state, wait.goal.change)
+      return state === null ? { text: 'starting' } : describeState(state, wait.goal.change)
   }
 }
 

@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { setFlagsFromString } from 'node:v8'
 import { stringify } from 'yaml'
-import { deployNumberOf } from '#model/deploy-mark.ts'
+import { releaseNumberOf } from '#model/service.ts'
 import { hasChosen } from '#model/deploy-notes.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { loadProject } from '../../compose/load.ts'
@@ -106,7 +106,7 @@ async function withoutKnownDifferences(
   if (stack === undefined || others.length === warnings.length) return warnings
 
   const services = await client.services({ label: [`${namespaceLabel}=${stack}`] })
-  const marked = services.filter(({ Spec }) => deployNumberOf(Spec) !== 0)
+  const marked = services.filter(({ Spec }) => releaseNumberOf(Spec) !== 0)
   if (services.length > 0 && marked.length === 0) return warnings
   const followsCompose = marked.length > 0 && !marked.some(({ Spec }) => hasChosen(Spec, 'swarm'))
   return followsCompose ? others : warnings.filter(({ kind }) => kind !== 'dot-env')

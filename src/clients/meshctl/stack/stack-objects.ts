@@ -1,11 +1,9 @@
-// What a deploy reads and writes before its rollout: services, networks, secrets and configs.
+// What a deploy reads and writes before its release: services, networks, secrets and configs.
 import type { ApiService } from '#model/responses/objects.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { nullIfNotFound, refusalOf } from '../../api-client/client-error.ts'
 import type { DeployedData, StackPlan } from '../../compose/stack/plan.ts'
 import type { Stack, StackData } from '../../compose/stack/stack.ts'
-import { inStopOrder, waitForDependents } from '../service/stop-order.ts'
-import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
 /** Reads the services that a plan needs. All services are a large response, which only the check of ports needs. */
@@ -21,21 +19,8 @@ export async function readServices({ client }: Session, stack: Stack): Promise<A
   return [...new Map(lists.flat().map((service) => [service.ID, service])).values()]
 }
 
-/**
- * Removes the plan's orphaned services if `prunes` is set, and creates its networks. The services
- * go first, because their ports may now belong to other services.
- */
-export async function prepare(
-  session: Session,
-  plan: StackPlan,
-  { prunes, fence }: { readonly prunes: boolean; readonly fence: string | undefined },
-): Promise<void> {
-  const { client, io } = session
-  const removed = prunes ? plan.orphans : []
-  for (const service of inStopOrder(removed)) {
-    await waitForDependents(session, service, removed)
-    await client.call('DELETE /services/{}', service.ID, { query: { fence } })
-  }
+/** Creates the networks of a plan. */
+export async function createNetworks({ client, io }: Session, plan: StackPlan): Promise<void> {
   for (const { spec } of plan.networks) {
     if (spec === null) continue
     try {
@@ -50,13 +35,13 @@ export async function prepare(
   }
 }
 
-/** Stores the secrets and configs. Services outside the stack that use one are updated too. */
+/** Stores the secrets and configs. A new version reaches the services outside the stack once the release has succeeded. */
 export async function putData(
   { client, io }: Session,
   stack: Stack,
-  { isDryRun, fence }: { readonly isDryRun: boolean; readonly fence?: string | undefined },
+  { isDryRun }: { readonly isDryRun: boolean },
 ): Promise<DeployedData[]> {
-  const skipServices = stack.services.map(({ spec }) => spec.Name)
+  const DeployedServices = stack.services.map(({ spec }) => spec.Name)
   const put = async ({ kind, name, spec }: StackData): Promise<DeployedData[]> => {
     if (spec === null) {
       const found = await client.call(`GET /${kind}s/{}`, name).catch(nullIfNotFound)
@@ -66,8 +51,7 @@ export async function putData(
     }
 
     const result = await client.call(`POST /mesh/${kind}s/put`, {
-      query: { fence },
-      body: { Spec: spec, DryRun: isDryRun, SkipServices: skipServices },
+      body: { Spec: spec, DryRun: isDryRun, DeployedServices },
     })
     const former =
       isDryRun && result.Outcome === 'rotated' ? await client.call(`GET /${kind}s/{}`, name) : null
@@ -81,10 +65,6 @@ export async function putData(
     }
     if (!isDryRun) {
       for (const warning of result.Warnings ?? []) io.err(`warning: ${warning}\n`)
-    }
-    if (result.Errors.length > 0) {
-      const what = `some services did not get the new version of the ${kind} ${name}`
-      throw new CommandError(exitCodes.error, { what, why: result.Errors.join('; ') })
     }
     const version = { storedName: result.Name, id: result.ID, outcome: result.Outcome }
     return [{ kind, name, ...version, isForeign, needsUpload: result.NeedsUpload === true }]

@@ -31,7 +31,7 @@ export async function showStackLogs(
 
 /**
  * `stack start` and `stack stop`: starts or stops the services of stacks. A job without a schedule
- * is not started, because it would run again.
+ * is not started, because it would run again, and neither is a service that a release has left out.
  */
 export async function setStacksState(
   action: 'start' | 'stop',
@@ -41,7 +41,8 @@ export async function setStacksState(
 ): Promise<void> {
   const names: string[] = []
   for (const stack of stacks) {
-    for (const { Spec } of await servicesOfStack(session, stack)) {
+    for (const { Spec, Inactive } of await servicesOfStack(session, stack)) {
+      if (action === 'start' && Inactive !== undefined) continue
       const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec.Labels) === null
       if (!isSkipped) names.push(Spec.Name)
       else if (isStopped(Spec.Labels)) {

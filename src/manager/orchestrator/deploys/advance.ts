@@ -1,218 +1,146 @@
-// The steps of a pass that concern the services of a `meshctl stack deploy`.
-import type { DeployState, UpdateCause } from '#model/docker.ts'
+// The steps of a pass that follow each service of a release from its turn on.
+import type { DeployState } from '#model/docker.ts'
+import { hasTurn, isGoingOn } from '#model/releases/release.ts'
 import {
-  awaitsReturn,
-  failedDeploysOf,
   isBeingChecked,
   isDeployMember,
   lacksDigest,
-  membersOfDeploy,
   unsettledMembersOf,
   type DeployMember,
 } from '#model/service-deploy.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
-import { serviceClaims, withStopped } from '#model/service.ts'
-import { mayRun, newestFirst, runningAtMs, type TaskView } from '#model/task.ts'
+import { stackOfService } from '#model/service.ts'
+import {
+  hasEndedByItself,
+  mayRun,
+  newestFirst,
+  wasInterrupted,
+  type TaskView,
+} from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { decideRestart } from '../restart.ts'
 import { hasOldTasks } from '../task-dirty.ts'
 import { isUpdatePaused, isUpdating } from '../update-progress.ts'
-import { advanceCheck, causeFor, mayReturn, recordDigest } from './former-version.ts'
+import { advanceCheck, recordDigest } from './former-version.ts'
 import { followsDeploy } from './gates.ts'
-import { allTasksOf, beginCheck, membersBeside, membersNamed, withDeploy } from './members.ts'
+import {
+  allTasksOf,
+  beginCheck,
+  cancelRun,
+  causeOfReturn,
+  isUnscheduledJob,
+  membersNamed,
+  withDeploy,
+} from './members.ts'
+import { hasProved, isOverdue, isUp } from './readiness.ts'
 
-/** Longest wait for a client to submit the services that another one waits for. It may have been interrupted. */
-const maxSubmitWaitMs = 60_000
-
-/** Adds the services to the scope that wait for other services of their deploy, or for a comparison. */
+/** Adds the services to the scope that wait for other services of their release, or for a comparison. */
 export function includeDeploys(changeSet: ChangeSet): void {
-  const { catalog } = changeSet
-  const ofFailedDeploys = failedDeploysOf(catalog).flatMap((id) => {
-    const members = membersOfDeploy(catalog, id)
-    const deploys = members.map(({ body }) => body.Deploy)
-    const hasOpenOutcome =
-      deploys.some(({ State }) => State === 'failed') && deploys.some(awaitsReturn)
-    const isOpen = hasOpenOutcome || deploys.some(isBeingChecked)
-    return isOpen ? members : []
-  })
-  const unsettled = unsettledMembersOf(catalog).flatMap((it) => [
+  const unsettled = unsettledMembersOf(changeSet.catalog).flatMap((it) => [
     it,
     ...membersNamed(changeSet, it, it.body.Deploy.StopsBefore),
   ])
-  const ids = [...unsettled, ...ofFailedDeploys].flatMap((it) => it?.id ?? [])
-  changeSet.include([...new Set(ids)].filter((id) => !changeSet.includes(id)))
+  const ids = new Set(unsettled.map(({ id }) => id))
+  changeSet.include([...ids].filter((id) => !changeSet.includes(id)))
 }
 
-const membersInScope = (changeSet: ChangeSet): DeployMember[] =>
-  changeSet.services().filter(isDeployMember)
-
-/** Takes the next step of each deploy. It runs before the pass stops or starts tasks. */
-export function advanceDeploys(changeSet: ChangeSet): void {
-  // Each step sees the edits that the same step has made to other services.
-  const forEachMember = (step: (service: DeployMember) => void): void => {
-    for (const { id } of membersInScope(changeSet)) {
-      const service = changeSet.service(id)
-      if (isDeployMember(service)) step(service)
-    }
+/** Runs a step for each service of a release. Each sees the edits that the step has made to the others. */
+function forEachMember(changeSet: ChangeSet, step: (service: DeployMember) => void): void {
+  for (const { id } of changeSet.services().filter(isDeployMember)) {
+    const service = changeSet.service(id)
+    if (isDeployMember(service)) step(service)
   }
+}
 
-  forEachMember((it) => {
+/** Takes the next step of each service. It runs before the pass stops or starts tasks. */
+export function advanceDeploys(changeSet: ChangeSet): void {
+  forEachMember(changeSet, (it) => {
     if (lacksDigest(it.body.Deploy)) recordDigest(changeSet, it)
   })
-  forEachMember((it) => followAwaited(changeSet, it))
-  forEachMember((it) => {
+  forEachMember(changeSet, (it) => endEarlyStop(changeSet, it))
+  forEachMember(changeSet, (it) => {
     if (isBeingChecked(it.body.Deploy)) advanceCheck(changeSet, it)
   })
-
-  const byDeploy = Map.groupBy(membersInScope(changeSet), ({ body }) => body.Deploy.ID)
-  for (const id of failedDeploysOf(changeSet.catalog)) {
-    const [first] = byDeploy.get(id) ?? []
-    if (first !== undefined) returnMembers(changeSet, membersBeside(changeSet, first))
-  }
 }
 
-/** Lets a service start once those that it waits for have completed. Their failure is its failure. */
-function followAwaited(changeSet: ChangeSet, service: DeployMember): void {
-  const { StartsAfter, ...deploy } = service.body.Deploy
-  if (StartsAfter === undefined || deploy.State !== 'updating') return
+/** Takes a service back that has stopped for a job or a database, if no release is going to start it. */
+function endEarlyStop(changeSet: ChangeSet, service: DeployMember): void {
+  const { ID, State, StartsAfter, StopsBefore } = service.body.Deploy
+  const release = changeSet.releaseOf(ID)
+  if (StartsAfter === undefined || State !== 'updating' || release === undefined) return
 
-  const awaited = membersNamed(changeSet, service, StartsAfter)
-  if (awaited.every((it) => it?.body.Deploy.State === 'completed')) {
-    return void withDeploy(changeSet, service, { ...deploy, SinceMs: changeSet.nowMs })
-  }
+  const newest = changeSet.newestReleaseOf(stackOfService(service) ?? '') ?? release
+  const hasTurnThere = newest.Services.some((it) => it.Name === service.name && hasTurn(it))
+  const isTakenOver = newest.Number !== release.Number && isGoingOn(newest) && hasTurnThere
+  if (release.State === 'deploying' || isTakenOver) return
 
-  const failed = awaited.find(
-    (it) => it !== undefined && !awaitsReturn(it.body.Deploy) && it.body.Deploy.State !== 'failing',
-  )
-  const cause = failed
-    ? causeFor(failed)
-    : awaited.includes(undefined) && abandonedCause(changeSet, service)
-  if (!cause || hasRunningJob(changeSet, service)) return
-  if (isOneOffRun(service)) cancelRun(changeSet, service, cause)
-  else beginCheck(changeSet, service, 'failing', cause)
-}
+  const jobs = membersNamed(changeSet, service, StopsBefore).filter(isUnscheduledJob)
+  if (jobs.some((job) => allTasksOf(changeSet, job).some(mayRun))) return
 
-/** Words the failure of a service whose deploy has not submitted the rest in time. Null before that. */
-function abandonedCause(changeSet: ChangeSet, service: DeployMember): UpdateCause | null {
-  const dueAtMs = Math.max(service.updatedAtMs, changeSet.leadsSinceMs) + maxSubmitWaitMs
-  if (changeSet.nowMs >= dueAtMs) return { Reason: 'because its deploy was interrupted' }
-  changeSet.requeueAt(service.id, dueAtMs)
-  return null
-}
-
-/** Whether a service is a job that runs once for its deploy. */
-const isOneOffRun = ({ body, mesh }: DeployMember): boolean =>
-  body.JobStatus !== undefined && mesh.schedule === null && !mesh.isStopped
-
-/** Whether a job runs for which a service has stopped. */
-const hasRunningJob = (changeSet: ChangeSet, service: DeployMember): boolean =>
-  membersNamed(changeSet, service, service.body.Deploy.StopsBefore).some(
-    (job) => job?.body.JobStatus !== undefined && allTasksOf(changeSet, job).some(mayRun),
-  )
-
-/** Fails the run of a job that has not started. The next deploy runs it. */
-function cancelRun(changeSet: ChangeSet, job: DeployMember, { Reason }: UpdateCause): void {
-  const { JobStatus: status, Deploy } = job.body
-  if (status === undefined) return
-  const { IsRequested: _cancelled, ...run } = status
-  const Message = `it did not start, ${Reason}`
-  changeSet.replaceService(job, {
-    ...job.body,
-    JobStatus: { ...run, State: 'failed', Message },
-    Deploy: { ID: Deploy.ID, Size: Deploy.Size, State: 'returned' },
-  })
-}
-
-/**
- * Takes the other services of a deploy back, once its failed services have gone back. Beside a paused service
- * they stay for good, or a person's remedy for that service would set them off.
- */
-function returnMembers(changeSet: ChangeSet, members: readonly DeployMember[]): void {
-  const inState = (state: DeployState) => members.find(({ body }) => body.Deploy.State === state)
-  const failed = inState('failed')
-  const paused = inState('paused')
-  if (failed === undefined || inState('failing')) return
-
-  for (const service of members.filter(({ body }) => awaitsReturn(body.Deploy))) {
-    const { ID, Size, IsNew, HasPruned, StartsAfter, State } = service.body.Deploy
-    const stay = (Obstacle: string) =>
-      withDeploy(changeSet, service, { ID, Size, State: 'stays', Obstacle })
-    if (!changeSet.includes(service.id) || hasRunningJob(changeSet, service)) continue
-
-    if (isOneOffRun(service)) {
-      const hasStarted = changeSet.tasksOf(service.id).some(mayRun)
-      if (State === 'completed') stay('it is a job, and its run cannot be undone')
-      else if (!hasStarted) cancelRun(changeSet, service, causeFor(failed))
-    } else if (paused && !StartsAfter) stay(`${paused.name} has paused`)
-    else if (IsNew && HasPruned) stay('the services that this deploy has pruned do not return')
-    else if (IsNew) stopNewService(changeSet, service)
-    else if (!mayReturn(service)) stay('its file has a failure_action')
-    else beginCheck(changeSet, service, StartsAfter ? 'failing' : 'returning', causeFor(failed))
-  }
-}
-
-function stopNewService(changeSet: ChangeSet, service: DeployMember): void {
-  const { ID, Size } = service.body.Deploy
-  const body = {
-    ...service.body,
-    Spec: withStopped(service.body.Spec, true),
-    SpecVersion: { Index: changeSet.catalog.index + 1 },
-    Deploy: { ID, Size, State: 'returned', IsNew: true },
-  } as const
-  changeSet.replaceService(service, body, serviceClaims(body))
+  const cause = causeOfReturn(release)
+  for (const job of jobs) cancelRun(changeSet, job, cause)
+  beginCheck(changeSet, service, 'failing', cause)
 }
 
 /** Notes how the update or the run of each service has ended. It runs after the pass has reconciled the services. */
 export function noteOutcomes(changeSet: ChangeSet): void {
-  for (const service of membersInScope(changeSet)) {
+  forEachMember(changeSet, (service) => {
     const { SinceMs: _ended, ...Deploy } = service.body.Deploy
+    if (Deploy.State !== 'updating' || Deploy.StartsAfter !== undefined) return
+
     const lastTask = followsDeploy(service) && findFinalFailure(changeSet, service)
-    if (lastTask) {
+    if (lastTask && !Deploy.IsNew) {
       const Reason = `due to failure or early termination of task ${lastTask.id}`
-      if (Deploy.IsNew) withDeploy(changeSet, service, { ...Deploy, State: 'failed' })
-      else beginCheck(changeSet, service, 'failing', { Reason })
-      continue
+      return void beginCheck(changeSet, service, 'failing', { Reason })
     }
 
-    const hasFailedSince = Deploy.State === 'stays' && service.updateStatus?.State === 'paused'
-    const State = hasFailedSince ? 'paused' : outcomeOf(changeSet, service)
+    const State = lastTask ? 'failed' : outcomeOf(changeSet, service)
     if (State !== null) withDeploy(changeSet, service, { ...Deploy, State })
-  }
-}
-
-/** Finds the failed task of a service whose restart policy starts no other, as after a script. */
-function findFinalFailure(changeSet: ChangeSet, service: DeployMember): TaskView | undefined {
-  const tasks = changeSet.tasksOf(service.id)
-  const [last] = newestFirst(tasks)
-  if (service.body.JobStatus !== undefined || last?.state !== 'failed') return undefined
-  const hasSuccessor = tasks.some(({ isRunnable }) => isRunnable)
-  if (last.specVersion < service.updateVersion || hasSuccessor) return undefined
-  return decideRestart(tasks, service, changeSet.nowMs).kind === 'never' ? last : undefined
-}
-
-/** Whether a new service has run for `monitor`, or has completed. Otherwise it asks for a pass at that time. */
-function hasProved(changeSet: ChangeSet, { id, rollout }: DeployMember): boolean {
-  return changeSet.tasksOf(id).some((task) => {
-    if (task.hasEnded) return task.state === 'complete'
-    const dueAtMs = (runningAtMs(task) ?? Infinity) + rollout.monitorMs
-    if (changeSet.nowMs < dueAtMs && dueAtMs < Infinity) changeSet.requeueAt(id, dueAtMs)
-    return changeSet.nowMs >= dueAtMs
   })
 }
 
-function outcomeOf(changeSet: ChangeSet, service: DeployMember): DeployState | null {
-  const { Deploy, JobStatus } = service.body
-  if (Deploy.State !== 'updating' || Deploy.StartsAfter !== undefined) return null
+/**
+ * Finds the failed task of a service whose restart policy starts no other, as after a script. For a new service
+ * in the place of another, any failed task counts, as in an update.
+ */
+function findFinalFailure(changeSet: ChangeSet, service: DeployMember): TaskView | undefined {
+  const { JobStatus, Deploy } = service.body
+  const tasks = changeSet.tasksOf(service.id)
+  const own = newestFirst(tasks).filter(({ specVersion }) => specVersion >= service.updateVersion)
+  if (JobStatus !== undefined) return undefined
 
-  if (isOneOffRun(service) && JobStatus?.IsRequested) {
-    return JobStatus.State === 'completed' || JobStatus.State === 'failed' ? JobStatus.State : null
+  if (Deploy.IsNew && Deploy.IsSuccessor) {
+    return own.find((it) => hasEndedByItself(it) && !wasInterrupted(it) && it.state !== 'complete')
   }
-  if (Deploy.Comparison !== undefined) return null
+  const [last] = own
+  if (last?.state !== 'failed' || tasks.some(({ isRunnable }) => isRunnable)) return undefined
+  return decideRestart(tasks, service, changeSet.nowMs).kind === 'never' ? last : undefined
+}
+
+function outcomeOf(changeSet: ChangeSet, service: DeployMember): DeployState | null {
+  const { Deploy, JobStatus, Inactive } = service.body
+  const isRun = isUnscheduledJob(service) && JobStatus?.IsRequested && !service.mesh.isStopped
+  if (isRun) {
+    const hasEnded = JobStatus.State === 'completed' || JobStatus.State === 'failed'
+    return hasEnded ? JobStatus.State : outcomeOfWait(changeSet, service)
+  }
+
+  if (Deploy.Comparison !== undefined || (Inactive && lacksDigest(Deploy))) return null
   if (JobStatus !== undefined || isScaledToZero(service.mode)) return 'completed'
   if (isUpdatePaused(service)) return 'paused'
 
-  const tasks = changeSet.tasksOf(service.id)
-  const runnable = tasks.filter(({ isRunnable }) => isRunnable)
-  if (isUpdating(service) || hasOldTasks(service, runnable)) return null
-  return Deploy.IsNew && !hasProved(changeSet, service) ? null : 'completed'
+  const runnable = changeSet.tasksOf(service.id).filter(({ isRunnable }) => isRunnable)
+  const isReplacing = isUpdating(service) || hasOldTasks(service, runnable)
+  if (isReplacing) return outcomeOfWait(changeSet, service)
+  if (!isUp(changeSet, service)) {
+    return findFinalFailure(changeSet, service) ? 'overdue' : outcomeOfWait(changeSet, service)
+  }
+  return hasProved(changeSet, service) ? 'completed' : null
+}
+
+/** Gives a service up at its deadline. One that has taken another's place fails, so that the other returns. */
+function outcomeOfWait(changeSet: ChangeSet, service: DeployMember): DeployState | null {
+  const { TurnAtMs = 0, SinceMs = 0, IsNew, IsSuccessor } = service.body.Deploy
+  if (!isOverdue(changeSet, service, Math.max(TurnAtMs, SinceMs))) return null
+  return IsNew && IsSuccessor ? 'failed' : 'overdue'
 }

@@ -1,7 +1,8 @@
 // Asks the homes how a service's data differs from the restore point of its deploy.
 import type { DataComparison } from '#model/docker.ts'
 import type { DeployMember } from '#model/service-deploy.ts'
-import { rollbackSpecOf, stackOfService } from '#model/service.ts'
+import { formerSpecOf } from '#model/releases/by-hand.ts'
+import { stackOfService } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { isInPlace, isBeingMade, type RestorePoint } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
@@ -11,16 +12,20 @@ export type Reference =
   | { readonly point: RestorePoint; readonly volumeIds: readonly string[] }
   | { readonly obstacle: string }
 
+/** Whether no task of a restore point's release has started. */
+export const precedesNewCode = (point: RestorePoint): boolean =>
+  isBeingMade(point) || point.Phase === 'aborted'
+
 /** Finds the restore point that was made under a service's former version, if it has all of its data. */
 export function findReference(changeSet: ChangeSet, service: DeployMember): Reference {
   const point = changeSet.restorePointOf(stackOfService(service) ?? '')
   const isOfDeploy = point !== undefined && point.Index < service.updateVersion
-  if (!isOfDeploy || (point.Phase !== 'ready' && !isBeingMade(point))) {
+  if (!isOfDeploy || (point.Phase !== 'ready' && !precedesNewCode(point))) {
     return { obstacle: 'the deploy has no restore point' }
   }
 
   const saved = point.Specs[service.id]?.TaskTemplate
-  const former = rollbackSpecOf(service.body)?.TaskTemplate
+  const former = formerSpecOf(changeSet.catalog, service.body)?.TaskTemplate
   if (saved === undefined || former === undefined || !isSameContainer(saved, former)) {
     return { obstacle: 'an earlier deploy may have changed its data' }
   }

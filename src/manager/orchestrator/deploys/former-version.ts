@@ -20,7 +20,7 @@ import type { ChangeSet } from '../change-set.ts'
 import { hasCurrentContainer } from '../task-dirty.ts'
 import { stopTask } from '../task-lifecycle.ts'
 import { pauseUpdate, rollBackUpdate } from '../update.ts'
-import { digestOf, findReference, newComparison } from './comparison.ts'
+import { digestOf, findReference, newComparison, precedesNewCode } from './comparison.ts'
 import {
   beginCheck,
   withDeploy,
@@ -28,6 +28,7 @@ import {
   hasFormerTasks,
   hasWaited,
   membersBeside,
+  membersNamed,
 } from './members.ts'
 import { needsComparison } from './gates.ts'
 
@@ -54,11 +55,11 @@ export function recordDigest(changeSet: ChangeSet, service: DeployMember): void 
 
   // The former version of a start-first service runs until the new version works.
   const reference = findReference(changeSet, service)
-  const stopsFirst = service.rollout.order === 'stop-first'
-  const keepsTasks = changeSet
-    .tasksOf(service.id)
-    .some((task) => mayRun(task) && hasCurrentContainer(task, service))
-  if ('obstacle' in reference || !stopsFirst || keepsTasks) return void record(null)
+  const keepsTasks =
+    service.rollout.order !== 'stop-first' ||
+    changeSet.tasksOf(service.id).some((it) => mayRun(it) && hasCurrentContainer(it, service))
+  if ('obstacle' in reference || (keepsTasks && !deploy.IsReplaced)) return void record(null)
+  if (reference.point.Phase === 'aborted') return void record('')
 
   if (Comparison !== undefined) {
     const digest = digestOf(changeSet, service, reference.point)
@@ -97,7 +98,7 @@ export function advanceCheck(changeSet: ChangeSet, service: DeployMember): void 
   if (Digest === undefined) return goBack(changeSet, service)
   const reference = findReference(changeSet, service)
   if ('obstacle' in reference) return keep(changeSet, service, reference.obstacle)
-  if (isBeingMade(reference.point)) return goBack(changeSet, service)
+  if (precedesNewCode(reference.point)) return goBack(changeSet, service)
 
   const unknown = `meshd cannot tell whether ${listOf(Data)} has changed`
   if (Digest === null || hasWaited(changeSet, service, maxCheckMs)) {
@@ -175,17 +176,30 @@ function stopWriters(changeSet: ChangeSet, service: DeployMember): void {
 function isStopping(changeSet: ChangeSet, service: DeployMember): boolean {
   const hasStoppingTask = ({ id }: DeployMember): boolean =>
     changeSet.tasksOf(id).some((task) => !task.isRunnable && mayRun(task))
-  if (hasStoppingTask(service)) return true
+  if (hasStoppingTask(service) || hasSuccessorAtWork(changeSet, service)) return true
   const workers = workersBeside(changeSet, service)
   return workers.some(hasStoppingTask) && !hasWaited(changeSet, service, maxSharedStopMs)
 }
 
-/** Words why the other services of a deploy go back. */
-export const causeFor = ({ name }: DeployMember): UpdateCause => ({
+/** Whether a service that has taken the place of this one may still write to its data. */
+const hasSuccessorAtWork = (changeSet: ChangeSet, service: DeployMember): boolean =>
+  service.body.Deploy.IsReplaced === true &&
+  membersNamed(changeSet, service, service.body.Deploy.StopsBefore).some(
+    (it) => it.body.Deploy.State === 'stays' || formerTasksOf(changeSet, it).length > 0,
+  )
+
+/** Words why a worker goes back with a failed service. */
+const causeFor = ({ name }: DeployMember): UpdateCause => ({
   Reason: `because ${name} has failed`,
 })
 
 function goBack(changeSet: ChangeSet, service: DeployMember): void {
+  const { ID, IsReplaced } = service.body.Deploy
+  if (IsReplaced) {
+    const SinceMs = changeSet.nowMs
+    return void withDeploy(changeSet, service, { ID, State: 'returned', IsReplaced, SinceMs })
+  }
+
   const problem = rollBackUpdate(changeSet, service, causeOf(service))
   if (problem === null) return
 
@@ -202,18 +216,18 @@ const causeOf = ({ body }: DeployMember): UpdateCause =>
 
 /** Leaves a service at its new version. If that has failed, its update pauses, and only a script needs no decision. */
 function keep(changeSet: ChangeSet, service: DeployMember, Obstacle: string): void {
-  const { ID, Size, State, StartsAfter, Data, HadEnded } = service.body.Deploy
+  const { ID, State, StartsAfter, Data, HadEnded, IsReplaced } = service.body.Deploy
   if (State === 'returning') {
-    return void withDeploy(changeSet, service, { ID, Size, State: 'stays', Obstacle })
+    return void withDeploy(changeSet, service, { ID, State: 'stays', Obstacle })
   }
 
   const paused = withDeploy(changeSet, service, {
     ID,
-    Size,
     State: HadEnded ? 'failed' : 'paused',
     Obstacle,
     ...(Data && hasVisitors(changeSet.catalog, service) && { SinceMs: changeSet.nowMs }),
     ...(StartsAfter && { StartsAfter }),
+    ...(IsReplaced && { IsReplaced }),
   })
   pauseUpdate(changeSet, paused, causeOf(service))
 }

@@ -1,4 +1,4 @@
-// What deploys ask of the other rules of a pass.
+// What releases ask of the other rules of a pass.
 import {
   earlyStoppersOf,
   isBeingChecked,
@@ -6,23 +6,12 @@ import {
   lacksDigest,
   type DeployMember,
 } from '#model/service-deploy.ts'
-import {
-  rollbackSpecOf,
-  servicesInStack,
-  stackOfService,
-  type ServiceView,
-} from '#model/service.ts'
+import { formerSpecOf } from '#model/releases/by-hand.ts'
+import type { ServiceView } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { compareTaskStates, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
-import {
-  allTasksOf,
-  formerTasksOf,
-  hasFormerTasks,
-  hasWaited,
-  membersBeside,
-  membersNamed,
-} from './members.ts'
+import { allTasksOf, formerTasksOf, hasFormerTasks, hasWaited, membersNamed } from './members.ts'
 
 /**
  * How long a paused service with changed data gets no new task. Visitors wait that long for a person's
@@ -39,7 +28,9 @@ export const followsDeploy = (service: ServiceView): service is DeployMember =>
 /** Whether a rollback would start a service's former version on data that may have changed. */
 export function needsComparison(changeSet: ChangeSet, service: DeployMember): boolean {
   const { Spec, Deploy } = service.body
-  const former = rollbackSpecOf(service.body)?.TaskTemplate
+  if (Deploy.IsReplaced) return Deploy.Data !== undefined
+
+  const former = formerSpecOf(changeSet.catalog, service.body)?.TaskTemplate
   if (!Deploy.Data || former === undefined || isSameContainer(former, Spec.TaskTemplate)) {
     return false
   }
@@ -56,7 +47,10 @@ export function isHeldByDeploy(changeSet: ChangeSet, service: ServiceView): bool
   if (!isDeployMember(service)) return false
   const { Deploy } = service.body
   if (Deploy.State !== 'paused') return isBeingChecked(Deploy)
-  return Deploy.StartsAfter !== undefined || !hasWaited(changeSet, service, answerMs)
+
+  // It has the former spec already, or its job has failed.
+  const mayNotRetry = Deploy.IsReplaced === true || Deploy.StartsAfter !== undefined
+  return mayNotRetry || !hasWaited(changeSet, service, answerMs)
 }
 
 /** Whether a task may not start yet, because of other services of its deploy. */
@@ -80,8 +74,14 @@ function awaitsEarlyStop(changeSet: ChangeSet, { name, body }: DeployMember): bo
 export function awaitsDeploy(changeSet: ChangeSet, task: TaskView): boolean {
   const service = changeSet.service(task.serviceId)
   if (!isDeployMember(service)) return false
+  const { Deploy } = service.body
+  const lacksRestorePoint =
+    Deploy.State === 'updating' &&
+    changeSet.releaseOf(Deploy.ID)?.State === 'going back' &&
+    changeSet.releaseOf(Deploy.ID)?.Cause?.Code === 'restore-point'
   return (
-    lacksDigest(service.body.Deploy) ||
+    lacksRestorePoint ||
+    lacksDigest(Deploy) ||
     isHeldByDeploy(changeSet, service) ||
     awaitsOtherServices(changeSet, task)
   )
@@ -93,12 +93,7 @@ export function awaitsTurn(changeSet: ChangeSet, service: ServiceView): boolean 
   if (awaitsEarlyStop(changeSet, service)) return true
   if (service.body.Deploy.StartsAfter === undefined) return false
 
-  if (membersNamed(changeSet, service, service.body.Deploy.StartsAfter).includes(undefined)) {
-    return true
-  }
-
-  const isDue = (job: DeployMember | undefined): boolean =>
-    job !== undefined &&
+  const isDue = (job: DeployMember): boolean =>
     job.body.Deploy.StartsAfter === undefined &&
     allTasksOf(changeSet, job).some(
       ({ specVersion, state }) =>
@@ -113,22 +108,6 @@ export function awaitsTurn(changeSet: ChangeSet, service: ServiceView): boolean 
 export const releasedAtMs = ({ nowMs }: ChangeSet, { body }: ServiceView): number =>
   body.Deploy?.StartsAfter === undefined ? (body.Deploy?.SinceMs ?? 0) : nowMs
 
-/** Whether the routes of a service keep a guard that its spec has removed, because its deploy has not succeeded. */
-export function holdsGuardForDeploy(changeSet: ChangeSet, service: ServiceView): boolean {
-  if (!isDeployMember(service)) return false
-  const { State, Size } = service.body.Deploy
-  if (State === 'failed' || State === 'returned') return false
-
-  const members = membersBeside(changeSet, service)
-  if (members.length < Size || members.some(({ body }) => body.Deploy.State !== 'completed')) {
-    return true
-  }
-
-  // An earlier deploy may have left a former version serving.
-  return servicesInStack(changeSet.catalog, stackOfService(service) ?? '').some(
-    (other) =>
-      isDeployMember(other) &&
-      hasFormerTasks(changeSet, other) &&
-      other.body.Deploy.State !== 'completed',
-  )
-}
+/** Whether the routes of a service keep a guard that its spec has removed, because its release has not succeeded. */
+export const holdsGuardForDeploy = ({ body: { Deploy } }: ServiceView): boolean =>
+  Deploy !== undefined && Deploy.State !== 'failed' && Deploy.State !== 'returned'

@@ -1,6 +1,7 @@
 // The steps of a pass that concern restore points.
 import { chooseRestorePoint } from '#model/data-rollback.ts'
 import type { DiskPressure } from '#model/observed.ts'
+import { chooseStackRestorePoint } from '#model/releases/rollback-target.ts'
 import {
   isInPlace,
   homesOf,
@@ -43,11 +44,6 @@ export function advanceRestorePoints(changeSet: ChangeSet): void {
   }
   removeSurplus(changeSet)
   releaseVolumes(changeSet)
-
-  // A node of 1.3 keeps such a task out of its routes.
-  for (const task of changeSet.tasks()) {
-    if (task.body.IsWithheld) changeSet.unmarkTask(task, 'IsWithheld')
-  }
 }
 
 const hasDiskAt = (
@@ -86,7 +82,9 @@ function removeSurplus(changeSet: ChangeSet): void {
       point.Owner !== undefined && hasDiskAt(changeSet, point, ['high', 'critical'])
     if (ready.length <= maxRestorePoints && !ready.some(isCramped)) continue
 
-    const target = chooseRestorePoint(catalog, owner)
+    const choose =
+      entries[0]?.[1].Stack === undefined ? chooseRestorePoint : chooseStackRestorePoint
+    const target = choose(catalog, owner)
     const others = ready.filter(([, point]) => point.Id !== target?.Id)
     const surplus = [...others.slice(maxRestorePoints - 1), ...others.filter(isCramped)]
     for (const [id] of surplus) changeSet.replaceRestorePoint(id, null)

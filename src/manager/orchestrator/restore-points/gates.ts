@@ -3,6 +3,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { isSite } from '#model/cluster/edge.ts'
 import { specAtRestorePoint } from '#model/data-rollback.ts'
 import { isJob } from '#model/jobs/job.ts'
+import { releaseById } from '#model/releases/release.ts'
 import type { ServiceView } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import {
@@ -94,9 +95,11 @@ export function isReplacedByRollback(
   service: ServiceView,
 ): boolean {
   const isReturned = service.specVersion > (point.Rollback?.Index ?? Infinity)
-  return (
-    isReturned || specAtRestorePoint(point, service) !== null || mountsCopy(catalog, point, service)
-  )
+  const release = releaseById(catalog, point.Rollback?.Release ?? '')
+  const getsSpec = release
+    ? release.Services.some(({ Name, Action }) => Name === service.name && Action !== undefined)
+    : specAtRestorePoint(point, service) !== null
+  return isReturned || getsSpec || mountsCopy(catalog, point, service)
 }
 
 /** Whether a service has restored data and no visitors, as a database does. It stops last, and starts first. */

@@ -1,7 +1,6 @@
 // Takes a restore point from `copying` to `ready`. Only a lasting reason leaves data out. Any other failure
 // ends the deploy, unless that has accepted to go on without a restore point.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { findReturnObstacle, returnToRestorePoint } from '#model/data-rollback.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { isSameContainer } from '#model/task-spec.ts'
@@ -218,20 +217,8 @@ const giveUp = (pass: OwnerPass, obstacle: RestorePointObstacle): RestorePoint =
 const skip = ({ point, changeSet }: OwnerPass, Obstacle: RestorePointObstacle): RestorePoint =>
   inPhase({ ...point, Obstacle }, 'skipped', changeSet.nowMs)
 
-/**
- * Returns the services to their former specs. No later code has run, so the data stays as it is.
- */
-function abort(pass: OwnerPass, obstacle: RestorePointObstacle): RestorePoint {
-  const { changeSet, point, services } = pass
-  const skipped = skip(pass, obstacle)
-  if (findReturnObstacle(point, services, changeSet) !== null) return skipped
-
-  const cause = { ...obstacle, Reason: `for lack of a restore point: ${obstacle.Reason}` }
-  for (const service of services) {
-    const result = returnToRestorePoint(point, service, changeSet, cause)
-    if (result?.kind === 'rolled-back') {
-      changeSet.replaceService(service, result.body, result.claims)
-    }
-  }
-  return { ...skipped, Phase: 'aborted' }
-}
+/** Ends a restore point without which its release does not go on. No later code has run, so that goes back. */
+const abort = (pass: OwnerPass, obstacle: RestorePointObstacle): RestorePoint => ({
+  ...skip(pass, obstacle),
+  Phase: 'aborted',
+})

@@ -1,9 +1,17 @@
 // Takes a stack back to its restore point: its tasks stop, its specs and data return, and its tasks start.
 import { imageSetOf } from '#model/backup/image-sets.ts'
-import { nodesOlderThan } from '#model/cluster/node-versions.ts'
 import { findReturnObstacle, returnToRestorePoint } from '#model/data-rollback.ts'
 import { dependsOn } from '#model/dependencies.ts'
-import type { ServiceView } from '#model/service.ts'
+import { readCarried } from '#model/releases/by-hand.ts'
+import {
+  hasTurn,
+  isLeftOut,
+  releaseById,
+  releaseIdOf,
+  type Release,
+} from '#model/releases/release.ts'
+import { findRollbackObstacle } from '#model/rollback.ts'
+import { serviceByName, type ServiceView } from '#model/service.ts'
 import { tasksOfNode } from '#model/task.ts'
 import { describeOperation, findRefusing } from '#model/volumes/operations.ts'
 import {
@@ -157,7 +165,10 @@ function commit(pass: OwnerPass): RestorePoint {
   const { Rollback } = point
   if (Rollback === undefined || !homesOf(point).every((node) => pass.reportOf(node))) return point
 
-  const Reason = findReturnObstacle(point, services, changeSet)
+  const release = releaseById(changeSet.catalog, Rollback.Release ?? '')
+  const Reason = release
+    ? findMissingPart(changeSet, release)
+    : findReturnObstacle(point, services, changeSet)
   if (Reason !== null) return giveUp(pass, { Reason })
 
   const ImageSet = changeSet.addImageSet(imageSetOf(changeSet.catalog, services))
@@ -170,19 +181,39 @@ function commit(pass: OwnerPass): RestorePoint {
   return inPhase({ ...point, Rollback: { ...Rollback, Index } }, 'installing', changeSet.nowMs)
 }
 
-/** Returns the specs, and waits for the homes. An operator's `volume restore` ends the wait for a lost home. */
+/** Names a secret, a config or a network of a release's specs that was removed. */
+function findMissingPart({ catalog }: ChangeSet, release: Release): string | null {
+  for (const entry of release.Services.filter(hasTurn)) {
+    const spec = readCarried(catalog, release, entry, 'Own')?.Spec
+    const problem = spec ? findRollbackObstacle(catalog, spec) : null
+    if (problem !== null) return `${entry.Name} cannot be rolled back: ${problem}`
+  }
+  return null
+}
+
+/** Whether the catalog has all specs of a release. */
+const hasStoredRelease = ({ catalog }: ChangeSet, release: Release): boolean =>
+  release.Services.every((entry) => {
+    const { body } = serviceByName(catalog, entry.Name) ?? {}
+    if (body === undefined) return true
+    if (hasTurn(entry)) return body.Deploy?.ID === releaseIdOf(release)
+    return !isLeftOut(entry) || body.Inactive !== undefined
+  })
+
+/** Returns the specs, unless a release does that, and waits for the homes. An operator's `volume restore` ends the wait for a lost home. */
 function install(pass: OwnerPass): RestorePoint {
   const { changeSet, services } = pass
   const { Obstacle: _former, ...point } = pass.point
   holdVolumes(pass)
   stopTasks(pass, { isBackendStopped: true })
 
-  let hasStoredSpecs = true
+  const release = releaseById(changeSet.catalog, point.Rollback?.Release ?? '')
+  let hasStoredSpecs = release === undefined || hasStoredRelease(changeSet, release)
   for (const service of services) {
     const isEarlier = service.specVersion <= (point.Rollback?.Index ?? 0)
-    const result = isEarlier ? returnToRestorePoint(point, service, changeSet) : null
+    const result = isEarlier && !release ? returnToRestorePoint(point, service, changeSet) : null
     if (result === null) {
-      if (isEarlier) clearPause(pass, service)
+      if (isEarlier && hasStoredSpecs) clearPause(pass, service)
       continue
     }
     if (result.kind === 'refused') {
@@ -204,11 +235,8 @@ function install(pass: OwnerPass): RestorePoint {
     }
     if (report.error !== undefined) {
       const Obstacle = { Reason: `${name} cannot restore its data`, Err: report.error }
-      // A home that has reported keeps tasks from data that it has not restored. A node of 1.3 does not, and
-      // tries again.
-      const haveAllEnded = inPlace.every((volume) => pass.reportOf(volume.Home))
-      const isOver =
-        hasStoredSpecs && haveAllEnded && nodesOlderThan(changeSet.catalog, '1.4').length === 0
+      // A home that has reported keeps tasks from data that it has not restored.
+      const isOver = hasStoredSpecs && inPlace.every((volume) => pass.reportOf(volume.Home))
       return isOver
         ? inPhase({ ...point, Obstacle }, 'failed', changeSet.nowMs)
         : { ...point, Obstacle }

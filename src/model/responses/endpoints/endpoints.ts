@@ -3,7 +3,7 @@ import type { ProgramProblems } from '../../backup/programs.ts'
 import type { LegoProblem } from '../../certificates/lego-problem.ts'
 import type { CallRecord } from '../../calls/call-record.ts'
 import type { CertificateReport } from '../../certificates/certificate-report.ts'
-import type { FencingToken, StackTicket, TicketRedemption } from '../../cluster/stack-ticket.ts'
+import type { StackTicket } from '../../cluster/stack-ticket.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
 import type { ApiSwarmHostFacts, OwnImportFacts } from '../../cluster/swarm-import.ts'
 import type { AuditEntry } from '../../cluster/user.ts'
@@ -38,7 +38,8 @@ import type { LinkReport, NodeLinks } from '../links.ts'
 import type * as objects from '../objects.ts'
 import type { CreateResult, EmptyResult, WriteResult } from '../objects.ts'
 import type * as recovery from '../recovery.ts'
-import type { RestorePointReport, RestorePointRequest } from '../restore-points.ts'
+import type * as releases from '../releases.ts'
+import type { RestorePointReport } from '../restore-points.ts'
 import type { RouteDetails } from '../route-details.ts'
 import type { ApiRouteExplanation, RouteQuestion } from '../route-explanation.ts'
 import type { ApiSettings, GivenSetting } from '../settings.ts'
@@ -115,21 +116,20 @@ export interface Endpoints extends DataEndpoints {
   'GET /services': { query: Filtered & { status?: Flag }; response: objects.ApiService[] }
   'POST /services/create': {
     /** `previewed`: the client has shown the warnings of `POST /mesh/access/validate`. */
-    query: Deployed & { imported?: Flag; previewed?: Flag }
+    query: { imported?: Flag; previewed?: Flag }
     body: ServiceSpec
     response: CreateResult & WriteResult
   }
   'GET /services/{}': { query: { insertDefaults?: Flag }; response: objects.ApiService }
-  'DELETE /services/{}': { query: Fenced; response: null }
+  'DELETE /services/{}': { response: null }
   'POST /services/{}/update': {
-    query: Versioned &
-      Deployed & {
-        imported?: Flag
-        previewed?: Flag
-        restart?: Flag
-        rollback?: 'previous'
-        registryAuthFrom?: string
-      }
+    query: Versioned & {
+      imported?: Flag
+      previewed?: Flag
+      restart?: Flag
+      rollback?: 'previous'
+      registryAuthFrom?: string
+    }
     body: ServiceSpec
     response: WriteResult
   }
@@ -152,8 +152,26 @@ export interface Endpoints extends DataEndpoints {
   /** Asks the leader to spread the tasks evenly. It returns at once. */
   'POST /services/{}/rebalance': { response: WriteResult }
   'GET /services/{}/logs': { query: LogOptions }
-  'GET /mesh/stacks/{}/ticket': { response: StackTicket }
-  'POST /mesh/stacks/{}/ticket': { body: TicketRedemption; response: FencingToken }
+  /** The first request of a deploy by meshctl 1.4. It is always refused. */
+  'GET /mesh/stacks/{}/ticket': { response: null }
+  /** Lists the newest release of each stack. */
+  'GET /mesh/releases': { response: releases.ReleaseSummary[] }
+  /** The parameter of these is the name of a stack. */
+  'GET /mesh/releases/{}': { response: releases.ReleaseRecord[] }
+  'GET /mesh/releases/{}/ticket': { response: StackTicket }
+  'POST /mesh/releases/{}': { body: releases.DeployRequest; response: releases.StoredRelease }
+  'GET /mesh/releases/{}/progress': {
+    query: { number: number }
+    response: releases.ReleaseProgress
+  }
+  'GET /mesh/releases/{}/rollback': {
+    query: { to?: number | undefined; data?: Flag }
+    response: releases.RollbackPlan
+  }
+  'POST /mesh/releases/{}/rollback': {
+    body: releases.RollbackRequest
+    response: releases.StoredRelease
+  }
   'POST /mesh/services/validate': { body: requests.ServiceValidation; response: EmptyResult }
   'GET /tasks': { query: Filtered; response: objects.ApiTask[] }
   'GET /tasks/{}': { response: objects.ApiTask }
@@ -253,14 +271,8 @@ export interface Endpoints extends DataEndpoints {
   'DELETE /mesh/users/{}': { response: null }
   'GET /mesh/audit': { query: requests.AuditQuery; response: extensions.AuditReport[] }
 
-  /** The parameter is the name of a stack, or the id of a service. */
-  'GET /mesh/restore-points/{}': { query: { current?: Flag }; response: RestorePointReport }
-  /** Begins the restore point of a stack's deploy. The response is null if the deploy needs none. */
-  'POST /mesh/restore-points/{}': {
-    query: Fenced
-    body: RestorePointRequest
-    response: RestorePointReport | null
-  }
+  /** The parameter is the id of a service. */
+  'GET /mesh/restore-points/{}': { response: RestorePointReport }
   'POST /mesh/restore-points/{}/rollback': { body: { ID: string }; response: WriteResult }
 
   /** Lists the cluster's volumes. `filters` is `ListFilters` as JSON. */
@@ -377,14 +389,8 @@ type DataEndpoints = Record<`GET /${DataKind}s`, { query: Filtered; response: ob
   Record<`POST /${DataKind}s/{}/update`, DataUpdate> &
   Record<
     `POST /mesh/${DataKind}s/put`,
-    { query: Fenced; body: requests.PutData; response: extensions.PutDataResult }
+    { body: requests.PutData; response: extensions.PutDataResult }
   >
-
-/** `fence`: the token of the deploy that a write is part of. */
-type Fenced = { fence?: string | undefined }
-
-/** `deploy`: the `DeployTerms` of a service, as JSON. */
-type Deployed = Fenced & { deploy?: string | undefined }
 
 type DataUpdate = { query: Versioned; body: DataSpec; response: WriteResult | null }
 /**

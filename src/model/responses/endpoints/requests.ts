@@ -97,8 +97,11 @@ export interface PutData {
   readonly Spec: DataSpec
   /** Only reports what would happen. */
   readonly DryRun?: boolean | undefined
-  /** The names of services that the caller updates itself. */
-  readonly SkipServices?: readonly string[]
+  /**
+   * Present in a deploy: the names of the services of its files. A new version is then staged, and no service
+   * gets it yet.
+   */
+  readonly DeployedServices?: readonly string[]
 }
 
 /** The body of `POST /mesh/users/create`. */

@@ -9,7 +9,6 @@ import { withForcedUpdate } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { tasksOfService } from '#model/task.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
-import type { Stored } from '../server/lookup.ts'
 
 const sourcesOf = (spec: ServiceSpec): string[] => classifyMounts(spec).map(({ source }) => source)
 
@@ -19,7 +18,7 @@ const sourcesOf = (spec: ServiceSpec): string[] => classifyMounts(spec).map(({ s
  */
 export function withMountsInEffect(
   catalog: CatalogReader,
-  { id, body: { Spec: current } }: Stored<Service>,
+  { id, body: { Spec: current } }: { readonly id: string; readonly body: Service },
   spec: ServiceSpec,
 ): ServiceSpec {
   if (isJob(spec.Mode) || !isSameContainer(current.TaskTemplate, spec.TaskTemplate)) return spec

@@ -11,6 +11,7 @@ import { hasSameContainerLabels } from '#model/labels/container-options.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import { hasReplicas, isScaledToZero } from '#model/service-mode.ts'
 import {
+  deployLabel,
   rollbackSpecOf,
   serviceById,
   serviceView,
@@ -20,16 +21,15 @@ import {
 import { isSameContainer } from '#model/task-spec.ts'
 import { holdsSlot, runningAtMs, tasksOfService, type TaskView } from '#model/task.ts'
 import { canaryOnTrial, trafficStateOf } from '#model/traffic/state.ts'
-import { checkEligibility } from '#manager/orchestrator/global.ts'
-import { minStableRunMs } from '#manager/orchestrator/restart.ts'
-import { hasOldTasks, isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
-import { isUpdating } from '#manager/orchestrator/update-progress.ts'
+import { checkEligibility } from '../global.ts'
+import { minStableRunMs } from '../restart.ts'
+import { hasOldTasks, isTaskDirty } from '../task-dirty.ts'
+import { isUpdating } from '../update-progress.ts'
 import { stablePortsOf } from '#model/traffic/stable-version.ts'
-import { stableTasksOf } from '#manager/orchestrator/canary.ts'
+import { stableTasksOf } from '../canary.ts'
 import { withRenewedRollbackAuth } from '#model/rollback.ts'
 import { isEdgeLabel } from '#model/cluster/edge.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
-import { withDeployNumber } from '#model/deploy-mark.ts'
 import {
   hasNeverWorked,
   isStopOrStart,
@@ -263,7 +263,7 @@ const portsOf = ({ EndpointSpec }: Amendable): readonly PortConfig[] => Endpoint
 
 const amendableOf = (spec: ServiceSpec): object => ({
   replicas: spec.Mode?.Replicated?.Replicas,
-  labels: withDeployNumber(spec, 0).Labels ?? {},
+  labels: { ...spec.Labels, [deployLabel]: undefined },
   ports: portListOf(spec),
 })
 

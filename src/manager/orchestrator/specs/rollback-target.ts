@@ -1,9 +1,8 @@
 // Decides which writes leave the rollback target of a service as it is, so that a rollback returns to
 // a version that worked. In Swarm, every write makes the spec before it the target.
-import { restartDelayMs } from '#manager/orchestrator/restart.ts'
-import { isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
+import { restartDelayMs } from '../restart.ts'
+import { isTaskDirty } from '../task-dirty.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
-import { deployNumberOf, withDeployNumber } from '#model/deploy-mark.ts'
 import type { Service, ServiceSpec } from '#model/docker.ts'
 import { inSwarmForm } from '#model/formats/swarm-spec-form.ts'
 import { jsonEqual } from '#model/json-equal.ts'
@@ -97,9 +96,7 @@ export function withSamePreviousSpec(
   { PreviousSpec: _replaced, ...next }: Service,
 ): Service {
   const previous = previousSpecOf(current)
-  if (previous === undefined) return next
-  // The amended labels may have another mark, which would change what `stack rollback` does.
-  return { ...next, PreviousSpec: withDeployNumber(previous, deployNumberOf(current.PreviousSpec)) }
+  return previous === undefined ? next : { ...next, PreviousSpec: previous }
 }
 
 /**
