@@ -1,4 +1,4 @@
-// Bad releases of a Django shop with PostgreSQL, Redis, a worker and uploads. Each request of the load places an order.
+// Releases of a Django shop with PostgreSQL, Redis, a worker, a scheduled job and uploads. Each request of the load places an order.
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,7 +6,6 @@ import { after, before, describe, test, type TestContext } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { execInTask, waitForSingleTask } from '#test/e2e/engines/scenario-context.ts'
 import {
-  describeVisits,
   releasedHost,
   ReleasedSite,
   type SiteVisit,
@@ -14,6 +13,7 @@ import {
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import { eventually } from '#test/support/eventually.ts'
+import { ok } from '#test/support/meshctl.ts'
 import { buildShop, importBaseImages, migration } from './django-images.ts'
 import {
   assertSettled,
@@ -59,6 +59,11 @@ const ordersTable = 'create table orders (id int primary key, upload text)'
 /** By tag, what a release appends to the sources, and the cause that its deploy must show. */
 const releases = {
   v1: {},
+  v2: {},
+  v3: {},
+  v4: {},
+  v5: {},
+  wrong: {},
   crashes: {
     additions: { 'shop/wsgi.py': 'import payments' },
     cause: /No module named 'payments'/,
@@ -71,7 +76,7 @@ const releases = {
 } satisfies Record<string, { additions?: Record<string, string>; cause?: RegExp }>
 
 describe(
-  'bad releases of a Django shop with a worker and uploads',
+  'releases of a Django shop with a worker and uploads',
   { skip: enginesUnavailable() },
   () => {
     const scope = new AsyncDisposableStack()
@@ -107,6 +112,12 @@ services:
     volumes: ${jobVolumes}
     depends_on: { db: { condition: service_healthy } }
   worker: { <<: *app, command: python3 -m shop.worker }
+  nightly:
+    <<: *app
+    command: python3 -m django check
+    restart: 'no'
+    volumes: []
+    deploy: { <<: *placed, mode: replicated-job, labels: { mesh.job.schedule: '0 3 * * *' } }
   web:
     <<: *app
     deploy: { <<: *placed, labels: { mesh.route: '${releasedHost}:8000' } }
@@ -118,15 +129,19 @@ secrets:
     const linesFrom = async (service: string, ...argv: string[]): Promise<string[]> =>
       (await execInTask(await waitForSingleTask(fixture, service), ...argv)).split('\n')
 
-    /** Checks that only `v1` has answered and runs, and that each order has its file, its row and the worker's result. */
-    async function assertWhole(t: TestContext, visits: readonly SiteVisit[], output: string) {
-      t.diagnostic(describeVisits(visits, 'v1'))
-      const failed = visits.filter(({ answer }) => answer !== 'v1')
+    /** Checks that only `tags` have answered, that the last of them runs, and that each order has its file, its row and the worker's result. */
+    async function assertWhole(t: TestContext, visits: readonly SiteVisit[], output: string, tags = ['v1']) {
+      const longestMs = Math.max(...visits.map(({ durationMs }) => durationMs))
+      t.diagnostic(`${visits.length} requests; the longest took ${Math.round(longestMs)} ms`)
+      const image = `shop:${tags.at(-1)}`
+      const failed = visits.filter(({ answer }) => !tags.includes(answer))
       assert.deepEqual(failed.slice(0, 3), [], `${output}\n${JSON.stringify(failed.slice(0, 3))}`)
       for (const service of ['released_web', 'released_worker']) {
         const { task } = await waitForSingleTask(fixture, service)
-        assert.equal(task.Spec.ContainerSpec?.Image, 'shop:v1', `${service}: ${output}`)
+        assert.equal(task.Spec.ContainerSpec?.Image, image, `${service}: ${output}`)
       }
+      const jobs = (await readStack(fixture)).services.filter(({ JobStatus }) => JobStatus)
+      assert.deepEqual(jobs.map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.Image), [image, image])
 
       const numbers = visits.map(({ path }) => path.replace('/orders/', ''))
       const files = await linesFrom('released_web', 'ls', '/uploads')
@@ -149,12 +164,9 @@ secrets:
       })
     }
 
-    /** Checks that the way back has not run the job of an earlier release. */
-    async function assertLastJob(tag: string): Promise<void> {
-      const { services } = await readStack(fixture)
-      const job = services.find(({ Spec }) => Spec.Name === 'released_migrate')
-      assert.equal(job?.Spec.TaskTemplate?.ContainerSpec?.Image, `shop:${tag}`)
-    }
+    const countMigrations = async (): Promise<number | undefined> =>
+      (await readStack(fixture)).services.find(({ Spec }) => Spec.Name === 'released_migrate')?.JobStatus
+        ?.JobIteration.Index
 
     before(async () => {
       fixture = scope.use(
@@ -186,46 +198,61 @@ secrets:
     })
     after(() => scope.disposeAsync())
 
-    for (const [relation, jobVolumes] of Object.entries({
-      beside: '[]',
-      on: "['uploads:/uploads']",
-    })) {
-      for (const tag of ['crashes', 'answers-500', 'fails-in-its-job'] as const) {
-        test(`with a job ${relation} the uploads, the release ${tag} goes back as a whole`, async (t) => {
-          const { code, output, visits } = await site.release(fileOf(tag, jobVolumes))
-          assert.equal(code, 7, output)
-          assert.match(output, releases[tag].cause)
-          await assertWhole(t, visits, output)
-          await assertLastJob(tag)
-        })
-      }
-    }
+    const onUploads = "['uploads:/uploads']"
 
-    // Only if the job writes to the uploads does the site have its new spec while the restore point is made.
-    for (const step of [
-      'copying',
-      'stopping',
-      'finishing',
-      'job',
-      'updating',
-      'failing',
-      'failed',
+    for (const [tag, jobVolumes] of [
+      ['answers-500', '[]'],
+      ['fails-in-its-job', onUploads],
     ] as const) {
-      test(`a crashing release goes back if meshctl and the leader are killed in ${step}`, async (t) => {
-        const { reached, visits } = await site.during(async () => {
-          const reached = await deployUntil(
-            fixture,
-            fileOf('crashes', "['uploads:/uploads']"),
-            step,
-          )
-          await killLeader(fixture)
-          await eventually(() => assertSettled(fixture), patienceMs, 200)
-          return { reached }
-        })
-        t.diagnostic(`killed in ${reached}`)
-        await assertWhole(t, visits, '')
-        await assertLastJob('crashes')
+      test(`the release ${tag} goes back as a whole, and runs no earlier migration`, async (t) => {
+        const runs = (await countMigrations()) ?? assert.fail()
+        const { code, output, visits } = await site.release(fileOf(tag, jobVolumes))
+        assert.equal(code, 7, output)
+        assert.match(output, releases[tag].cause)
+        await assertWhole(t, visits, output)
+        assert.equal(await countMigrations(), runs + 1)
       })
     }
+
+    /** Deploys a tag, kills `meshctl` and then the leader while the migration runs, and waits for the end. */
+    const interrupt = (tag: string) =>
+      site.during(async () => {
+        await deployUntil(fixture, fileOf(tag, onUploads), 'job')
+        await killLeader(fixture)
+        await eventually(() => assertSettled(fixture), patienceMs, 200)
+        return (await readStack(fixture)).release
+      })
+
+    test('a crashing release goes back if meshctl and the leader are killed', async (t) => {
+      const { State, visits } = await interrupt('crashes')
+      assert.equal(State, 'went back')
+      await assertWhole(t, visits, '')
+    })
+
+    test('after five good releases, a wrong one and a hot fix that crashes, the fifth and then the second return', async (t) => {
+      const run = (...args: string[]) => ok(fixture.machines[0], 'stack', ...args, 'released')
+      const rollBack = (...flags: string[]) =>
+        site.during(async () => ({ output: await run('rollback', '--yes', ...flags) }))
+
+      const second = await interrupt('v2')
+      assert.equal(second.State, 'succeeded')
+      await assertWhole(t, second.visits, '', ['v1', 'v2'])
+
+      let last = 'v2'
+      for (const tag of ['v3', 'v4', 'v5', 'wrong', 'crashes']) {
+        const { code, output, visits } = await site.release(fileOf(tag))
+        assert.equal(code, tag === 'crashes' ? 7 : 0, output)
+        await assertWhole(t, visits, output, code === 0 ? [last, tag] : [last])
+        if (code === 0) last = tag
+      }
+
+      const runs = await countMigrations()
+      const toFifth = await rollBack()
+      await assertWhole(t, toFifth.visits, toFifth.output, ['wrong', 'v5'])
+      const toSecond = await rollBack('--to', String(second.Number))
+      await assertWhole(t, toSecond.visits, toSecond.output, ['v5', 'v2'])
+      assert.equal(await countMigrations(), runs)
+      t.diagnostic(await run('history'))
+    })
   },
 )

@@ -179,7 +179,8 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
       assert.equal(await readFile(database, 'utf8'), 'garbage\n')
 
       const [command = '', ...others] = output.match(/(?<=`meshctl )[^`]*/g) ?? []
-      assert.deepEqual([command, others], ['stack rollback --data released', []], output)
+      assert.match(command ?? '', /^stack rollback --data --to \d+ released$/, output)
+      assert.deepEqual(others, [], output)
       await run(command.split(' '), 0, { isTerminal: true, line: 'y' })
     })
     assert.deepEqual(failures, [])

@@ -3,12 +3,12 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import type { ApiService } from '#model/responses/objects.ts'
-import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import { sleep, waitUntilUp } from '#test/support/daemon.ts'
 import type { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
+import { readNewestRelease } from '#test/support/newest-release.ts'
 
 const meshctlPath = join(import.meta.dirname, '../../../bin/meshctl')
 
@@ -20,7 +20,7 @@ export const place = (_lan: unknown, number: number) =>
   ({ role: number === 1 ? 'manager' : 'worker' }) as const
 
 /**
- * The steps of a deploy, in their order: the phases of its restore point, and then the site's `Deploy.State`.
+ * The steps of a deploy, in their order: the phases of its restore point, and then the site's state in the release.
  * In `job`, the site has stopped, and the job `migrate` runs. A deploy ends in one of the last three.
  */
 const deploySteps = [
@@ -38,16 +38,12 @@ type RollbackStep = (typeof rollbackSteps)[number]
 
 const apiOf = ({ machines }: EngineFixture) => new SwarmApi(machines[0].daemon.socketPath)
 
-/** Returns the services, and the restore point of the last deploy. */
+/** Returns the newest release with its restore point, and the services. */
 export async function readStack(fixture: EngineFixture) {
-  const api = apiOf(fixture)
-  // A deploy begins its restore point first, so in this order the point is never older than the services.
-  const services: ApiService[] = JSON.parse(await api.call('GET', '/services'))
-  const point: RestorePointReport | null = await api
-    .call('GET', '/mesh/restore-points/released?current=1')
-    .then(JSON.parse, () => null)
+  const release = await readNewestRelease(fixture.machines[0].daemon.socketPath, 'released')
+  const services: ApiService[] = JSON.parse(await apiOf(fixture).call('GET', '/services'))
   const web = services.find(({ Spec }) => Spec.Name === 'released_web') ?? assert.fail()
-  return { point, services, web }
+  return { release, point: release.RestorePoint, services, web }
 }
 
 /** Kills the leader's daemon, and starts it again, as systemd would. */
@@ -58,7 +54,7 @@ export async function killLeader({ machines: [{ daemon }] }: EngineFixture): Pro
 }
 
 /**
- * Deploys a file, and kills `meshctl` at a step, but not before it has submitted `web`, `worker` and `migrate`.
+ * Deploys a file, and kills `meshctl` at a step.
  *
  * @returns That step, or a later one if it was too short.
  */
@@ -68,19 +64,15 @@ export async function deployUntil(
   step: DeployStep,
 ): Promise<string> {
   const former = await readStack(fixture)
-  const others = ['worker', 'migrate'].filter((name) => file.includes(name))
 
   async function readStep(): Promise<string | null> {
-    const { point, services, web } = await readStack(fixture)
-    if (web.Deploy === undefined) return null
-    const { ID, State, StartsAfter } = web.Deploy
-    const isSubmitted = others.every((name) =>
-      services.some(({ Spec, Deploy }) => Spec.Name === `released_${name}` && Deploy?.ID === ID),
-    )
-    if (ID === former.web.Deploy?.ID || !isSubmitted) return null
+    const { release, point, web } = await readStack(fixture)
+    if (release.Number === former.release.Number) return null
+
+    const { State = null } = release.Services.find(({ Name }) => Name === web.Spec.Name) ?? {}
     assert.ok(point, 'the deploy has no restore point')
     if (point.Phase !== 'ready') return point.Phase
-    if (State !== 'updating' || StartsAfter === undefined) return State
+    if (State !== 'updating' || web.Deploy?.StartsAfter === undefined) return State
 
     const tasks = await apiOf(fixture).tasksOf('released_migrate')
     return tasks.some(({ Status }) => Status.State === 'running') ? 'job' : null
@@ -93,8 +85,8 @@ export async function deployUntil(
 /** Like `deployUntil`, for `stack rollback --data`. */
 function rollBackUntil(fixture: EngineFixture, step: RollbackStep): Promise<string> {
   async function readStep(): Promise<string | null> {
-    const { Phase } = (await readStack(fixture)).point ?? assert.fail()
-    return Phase === 'ready' ? null : Phase
+    const { release, point } = await readStack(fixture)
+    return release.Rollback && point?.Phase !== 'ready' ? (point?.Phase ?? null) : null
   }
 
   const args = ['stack', 'rollback', '--data', '--yes', 'released']
@@ -131,8 +123,8 @@ export async function damageAndRollBack(
   // A rollback that fails before `installing` leaves the deploy paused too.
   let commands = rollbackStep === undefined ? 0 : 1
   const recover = async (): Promise<void> => {
-    const { point, web } = await readStack(fixture)
-    if (point?.Phase === 'ready' && web.Deploy?.State === 'paused') {
+    const { release, point } = await readStack(fixture)
+    if (point?.Phase === 'ready' && release.State === 'paused') {
       commands++
       await ok(fixture.machines[0], 'stack', 'rollback', '--data', '--yes', 'released')
     }
@@ -175,14 +167,8 @@ async function runUntil(
   }
 }
 
-/** Throws unless the leader has finished its work on the last deploy, and only a job may have failed for good. */
+/** Throws unless the newest release has succeeded or gone back. */
 export async function assertSettled(fixture: EngineFixture): Promise<void> {
-  const { services } = await readStack(fixture)
-  const ended = ['completed', 'failed', 'returned', 'stays', undefined]
-  const hasEnded = ({ Deploy, UpdateStatus, JobStatus }: ApiService): boolean =>
-    ended.includes(Deploy?.State) &&
-    (JobStatus !== undefined || (UpdateStatus?.State ?? 'completed').endsWith('completed'))
-  const open = services.filter((it) => !hasEnded(it))
-  const states = open.map(({ Spec, Deploy, UpdateStatus }) => [Spec.Name, Deploy, UpdateStatus])
-  assert.equal(open.length, 0, JSON.stringify(states))
+  const { release } = await readStack(fixture)
+  assert.match(release.State, /^(?:succeeded|went back)$/, JSON.stringify(release))
 }

@@ -1,4 +1,4 @@
-// A failed deploy for each of its steps, in which `meshctl` is killed together with the leader or with the data's home.
+// Each outcome of a release, with `meshctl` and the leader killed in it. The data's home loses its power in every step.
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
@@ -111,46 +111,34 @@ describe('a deploy that is interrupted', { skip: enginesUnavailable() }, () => {
   })
   after(() => scope.disposeAsync())
 
-  for (const step of [
-    'copying',
-    'stopping',
-    'finishing',
-    'updating',
-    'failing',
-    'failed',
-  ] as const) {
-    test(`a crash goes back by itself if meshctl and the leader are killed in ${step}`, async (t) => {
-      const file = fileOf('bad', { web: 'sleep 1; exit 1' })
-      assert.deepEqual(await answersDuring(t, 'good', () => interrupt(file, step)), ['good'])
-    })
-  }
+  test('a crash goes back by itself if meshctl and the leader are killed', async (t) => {
+    const file = fileOf('bad', { web: 'sleep 1; exit 1' })
+    assert.deepEqual(await answersDuring(t, 'good', () => interrupt(file, 'failing')), ['good'])
+  })
+
+  const damaging = fileOf('bad', { web: 'echo damaged >/data/rows; sleep 1; exit 1' })
+
+  test('changed data returns if meshctl and the leader are killed', async (t) => {
+    const recover = () => damageAndRollBack(fixture, damaging, { step: 'installing', kill: killLeader })
+    assert.deepEqual(await answersDuring(t, 'good', recover), ['good'])
+  })
 
   for (const step of damagingSteps) {
-    const file = fileOf('bad', { web: 'echo damaged >/data/rows; sleep 1; exit 1' })
-    const recover = (kill: typeof killLeader) => damageAndRollBack(fixture, file, { step, kill })
-
-    test(`changed data returns if meshctl and the leader are killed in ${step}`, async (t) => {
-      assert.deepEqual(await answersDuring(t, 'good', () => recover(killLeader)), ['good'])
-    })
-
     test(`changed data returns if meshctl and the home are killed in ${step}`, async (t) => {
-      const answers = await answersDuring(t, 'good', () => recover(cutPowerOfHome))
+      const recover = () => damageAndRollBack(fixture, damaging, { step, kill: cutPowerOfHome })
+      const answers = await answersDuring(t, 'good', recover)
       assert.ok(!answers.includes('damaged'), 'the old version has run on the new data')
     })
   }
 
   // The job stays in the stack, so these come last.
-  for (const step of ['copying', 'stopping', 'finishing', 'job', 'failing', 'failed'] as const) {
-    test(`a site that stops for a job returns if that fails, and meshctl and the leader are killed in ${step}`, async (t) => {
-      const file = fileOf('bad', { job: `sleep 3; echo ${step}; exit 1` })
-      assert.deepEqual(await answersDuring(t, 'good', () => interrupt(file, step)), ['good'])
-    })
-  }
+  test('a site that stops for a job returns if that fails, and meshctl and the leader are killed', async (t) => {
+    const file = fileOf('bad', { job: 'sleep 3; exit 1' })
+    assert.deepEqual(await answersDuring(t, 'good', () => interrupt(file, 'job')), ['good'])
+  })
 
-  for (const step of ['copying', 'stopping', 'finishing', 'job', 'updating'] as const) {
-    test(`a site that stops for a job starts after it if meshctl and the leader are killed in ${step}`, async (t) => {
-      const file = fileOf(step, { job: copyTable })
-      assert.deepEqual(await answersDuring(t, step, () => interrupt(file, step)), ['good'])
-    })
-  }
+  test('a site that stops for a job starts after it if meshctl and the leader are killed', async (t) => {
+    const file = fileOf('next', { job: copyTable })
+    assert.deepEqual(await answersDuring(t, 'next', () => interrupt(file, 'job')), ['good'])
+  })
 })

@@ -2,13 +2,12 @@
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
 import type { BackupReport } from '#model/responses/backups.ts'
-import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
-import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import { waitFor } from '#test/support/eventually.ts'
+import { readNewestRelease } from '#test/support/newest-release.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { place } from './interruptions.ts'
 
@@ -65,9 +64,8 @@ describe('restore points of a site with a database', { skip: enginesUnavailable(
     waitFor(`the site answers ${answer}`, async () => (await site.get('/')) === answer)
   const waitForPhase = (phase: string) =>
     waitFor(`the restore point is in ${phase}`, async () => {
-      const api = new SwarmApi(fixture.machines[0].daemon.socketPath)
-      const text = await api.call('GET', '/mesh/restore-points/released?current=1')
-      return (JSON.parse(text) as RestorePointReport).Phase === phase
+      const release = await readNewestRelease(fixture.machines[0].daemon.socketPath, 'released')
+      return release.RestorePoint?.Phase === phase
     })
 
   before(async () => {

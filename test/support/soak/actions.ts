@@ -193,7 +193,7 @@ export const actions: Readonly<Record<string, SoakAction>> = {
     group: 'diary',
     async run(operator, { unique }) {
       await deployBrokenDiary(operator, brokenVersion('job', unique))
-      // An ended job does not go back, so it stays failed until the operator mends it.
+      // The job has its earlier spec again, but its last run stays failed until the operator runs it.
       await operator.insist('service update --env-add VERSION=0 diary_migrate')
     },
   },

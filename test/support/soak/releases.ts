@@ -1,6 +1,7 @@
 // The actions of the soak test on the stacks `news` and `diary`, which no other action changes. Each action
 // must leave its stack at its first version, whatever faults strike meanwhile.
 import { exitCodes } from '#clients/meshctl/session/command-error.ts'
+import type { ReleaseProgress, ReleaseRecord } from '#model/responses/releases.ts'
 import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import type { SoakOperator } from './operator.ts'
 
@@ -72,13 +73,15 @@ async function returnDiary(operator: SoakOperator): Promise<boolean> {
   return hasData
 }
 
-/** Returns the phase of the restore point of `diary`, or null if no manager answers. */
+/** Returns the phase of the restore point of the newest release of `diary`, or null if no manager answers. */
 async function readPhase(
   operator: SoakOperator,
 ): Promise<RestorePointReport['Phase'] | 'none' | null> {
   const manager = await operator.findManager()
-  return operator.get<RestorePointReport>(manager, '/mesh/restore-points/diary').then(
-    ({ Phase }) => Phase,
-    (error: unknown) => (String(error).includes('has no restore point') ? 'none' : null),
-  )
+  const read = async () => {
+    const [newest] = await operator.get<ReleaseRecord[]>(manager, '/mesh/releases/diary')
+    const path = `/mesh/releases/diary/progress?number=${newest?.Number}`
+    return (await operator.get<ReleaseProgress>(manager, path)).RestorePoint?.Phase ?? 'none'
+  }
+  return read().catch(() => null)
 }

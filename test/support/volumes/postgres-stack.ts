@@ -2,13 +2,12 @@
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import { findSavedData } from '#node/data/saved-copies.ts'
 import { volumePaths } from '#node/volumes/volume-files.ts'
 import type { EngineFixture } from '../docker/engine-fixture.ts'
 import type { LanEngine } from '../docker/lan-engine.ts'
 import { importImage } from '../docker/program-image.ts'
-import { SwarmApi } from '../docker/swarm-api.ts'
+import { readNewestRelease } from '#test/support/newest-release.ts'
 import { meshctl } from '../fakes/fake-io.ts'
 import { outputOf } from '../meshctl.ts'
 import { Ledger } from './ledger.ts'
@@ -64,9 +63,8 @@ export class PostgresStack {
     const since = `--since=${Date.now() / 1000}`
     await this.#deploy()
 
-    const api = new SwarmApi(this.#fixture.machines[0].daemon.socketPath)
-    const text = await api.call('GET', '/mesh/restore-points/shop?current=1')
-    const { ID, Phase, Volumes, Omitted } = JSON.parse(text) as RestorePointReport
+    const release = await readNewestRelease(this.#fixture.machines[0].daemon.socketPath, 'shop')
+    const { ID, Phase, Volumes, Omitted } = release.RestorePoint ?? assert.fail('no restore point')
     assert.deepEqual([Phase, Volumes.length, Omitted], ['ready', 3, []])
 
     const filters = ['--filter=event=pause', '--filter=event=unpause', '--format={{.TimeNano}}']
