@@ -29,7 +29,9 @@ import type {
   NodeRecord,
   VolumeRecord,
 } from '#model/observed.ts'
-import { serviceById, servicesOf, type ServiceView } from '#model/service.ts'
+import { formatRfc3339 } from '#model/formats/rfc3339.ts'
+import { activeReleasesOf } from '#model/releases/release.ts'
+import { releaseNumberOf, serviceById, servicesOf, type ServiceView } from '#model/service.ts'
 import { isProofValid } from '#wire/marker-proof.ts'
 import {
   deleteChange,
@@ -42,16 +44,22 @@ import { isGlobal } from '#model/service-mode.ts'
 import { addressClaims } from '#model/network.ts'
 import { tasksOf, tasksOfService, type TaskView } from '#model/task.ts'
 import { ChangeSet } from '#manager/orchestrator/change-set.ts'
+import { deleteRemovedStacks } from '#manager/orchestrator/releases/advance.ts'
 import { createTask } from '#manager/orchestrator/task-lifecycle.ts'
 import { ClusterLoad } from '#manager/scheduler/cluster-load.ts'
 import { createService, updateService } from '#test/support/api-writes.ts'
+import { passOverReleases } from './fake-leader.ts'
 import { joiningNode, memberOf } from './fake-node.ts'
 
 const isTicket = (it: Change): boolean => it.kind !== 'delete' && it.object.kind === stackDeployKind
 
+/** More passes than any release of a test takes. */
+const maxPasses = 500
+
 /**
  * An in-memory cluster for API tests, seen from its first node. It uses the real catalog and model,
  * without Raft. Each proposal creates a service's tasks at once, already assigned and running.
+ * Each proposal and each barrier carries the releases out as far as they can go.
  */
 export class FakeMesh {
   readonly dataPath = new Map<NodeId, boolean>()
@@ -65,6 +73,12 @@ export class FakeMesh {
   readonly raftMembers = new Set<NodeId>()
   /** The services whose tasks stay pending, by name, with the reason. */
   readonly pendingServices = new Map<string, string>()
+  /** The images whose updates and runs fail in a release. */
+  readonly failingImages = new Set<string>()
+  /** While it is false, releases stay where they are. */
+  isLeading = true
+  /** How far the leader's clock is ahead, so that the deadlines of releases pass. */
+  leaderAheadMs = 0
   /** The cause that pending tasks get beside their reason. */
   pendingCause: TaskCause | null = null
   /** Ports that the first node could not bind, with the reason. */
@@ -143,6 +157,7 @@ export class FakeMesh {
 
   async barrier(): Promise<void> {
     if (this.fault !== null) throw this.fault
+    this.#carryOutReleases()
   }
 
   async propose(
@@ -153,6 +168,7 @@ export class FakeMesh {
     const result = this.apply(changes, request)
     // A deploy's ticket changes no service, so the tasks that a test has arranged stay.
     if (changes.length === 0 || !changes.every(isTicket)) this.#reconcile()
+    this.#carryOutReleases()
     return result
   }
 
@@ -262,20 +278,41 @@ export class FakeMesh {
     const changeSet = this.#newChangeSet()
     const changes = [
       ...orphaned.map(deleteTask),
+      ...deleteRemovedStacks(this.#catalog, changeSet.nowMs),
       ...servicesOf(this.#catalog).flatMap((service) => this.#reconcileService(changeSet, service)),
     ]
     if (changes.length > 0) this.apply(changes)
   }
 
-  #newChangeSet(): ChangeSet {
-    const options = { nowMs: this.#clock.nowMs(), random: this.#random, load: new ClusterLoad() }
-    return new ChangeSet(this.view(), options)
+  #carryOutReleases(): void {
+    for (let pass = 0; this.isLeading && activeReleasesOf(this.#catalog).length > 0; pass++) {
+      assert.ok(pass < maxPasses, 'the releases come to rest')
+      const changeSet = this.#newChangeSet(this.leaderAheadMs)
+      passOverReleases(changeSet, this)
+
+      const changes = changeSet.changes()
+      if (changes.length === 0) return
+      const result = this.apply(changes)
+      assert.equal(result.kind, 'applied', JSON.stringify(result))
+      this.#reconcile()
+    }
+  }
+
+  #newChangeSet(aheadMs = 0): ChangeSet {
+    const load = new ClusterLoad()
+    const nowMs = this.#clock.nowMs() + aheadMs
+    return new ChangeSet(this.view(), { nowMs, leadsSinceMs: 0, random: this.#random, load })
   }
 
   #reconcileService(changeSet: ChangeSet, service: ServiceView): Change[] {
-    const { Mode } = service.body.Spec
+    const { Spec, Inactive, JobStatus } = service.body
+    const { Mode } = Spec
     const existing = tasksOfService(this.#catalog, service.id)
-    const desired = isGlobal(Mode) ? this.nodeIds.length : (Mode?.Replicated?.Replicas ?? 1)
+    const count = isGlobal(Mode) ? this.nodeIds.length : (Mode?.Replicated?.Replicas ?? 1)
+    // The run of a release's job ends at once.
+    const isReleasedJob = JobStatus !== undefined && releaseNumberOf(Spec) > 0
+    const hasEnded = isReleasedJob && !this.pendingServices.has(service.name)
+    const desired = Inactive !== undefined || hasEnded ? 0 : count
     const missing = Array.from({ length: desired }, (_, at) => at).slice(existing.length)
     changeSet.include([service.id])
     return [
@@ -301,11 +338,14 @@ export class FakeMesh {
     }
 
     const Addresses = spec.overlayIds.map((network) => allocator.allocateTaskAddress(network))
+    // A release need not wait for `monitor`.
+    const provenAt = formatRfc3339(changeSet.nowMs - service.rollout.monitorMs - 1)
     const running: Task = {
       ...body,
       NodeID: this.nodeIds[at % this.nodeIds.length] ?? this.self,
       ...(Addresses.length > 0 && { Addresses }),
       Status: { Timestamp, State: 'running', Message: 'started' },
+      ...(service.body.Deploy && { RunningAt: provenAt }),
       DesiredState: 'running',
       Generation: 1,
     }
