@@ -90,7 +90,8 @@ function noteFailure(pass: ReleasePass): void {
   const kept = release.Services.find(({ ByHand }) => ByHand?.IsKept)?.Name
   const failed = pass.members.find(({ body }) => hasFailedDeploy(body.Deploy))
   if (point?.Phase === 'aborted') {
-    fail(pass, { Code: 'restore-point', Reason: 'the restore point could not be made' })
+    const why = point.Obstacle ? `: ${point.Obstacle.Reason}` : ''
+    fail(pass, { Code: 'restore-point', Reason: `the restore point could not be made${why}` })
   } else if (release.Rollback?.HasData && point?.Phase !== 'restored') {
     const what = point?.Phase === 'failed' ? 'only a part of the data has' : 'the data has not'
     fail(pass, { Code: 'restore-point', Reason: `${what} returned` })
