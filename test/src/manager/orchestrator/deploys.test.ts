@@ -1,11 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { dependsOnLabel } from '#model/dependencies.ts'
-import { deployNumberOf } from '#model/deploy-mark.ts'
+import { readSet } from '#model/releases/rollback-target.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
-import { createService } from '#test/support/api-writes.ts'
 import { volumeMount } from '../homes/home-cluster.ts'
-import { Labels, Shop } from './shop.ts'
+import { after, Labels, Shop } from './shop.ts'
 
 /** A shop with a worker, which writes to the uploads too unless it gets other mounts. */
 function shopWithWorker(mounts = [volumeMount('uploads', { Target: '/work' })]): Shop {
@@ -31,7 +30,7 @@ function endJob(shop: Shop, state: 'complete' | 'failed'): void {
   shop.converge()
 }
 
-const afterJob = { web: { StartsAfter: ['migrate'], StopsBefore: ['migrate'] } }
+const afterJob = { web: { ...after('migrate'), StopsBefore: ['migrate'] } }
 const former = ['db db', 'web db', 'worker db']
 
 for (const failing of ['web', 'worker']) {
@@ -122,10 +121,8 @@ test('a database whose data has changed keeps its new version, and its task', ()
 
 test('what the former version wrote after the restore point is no change', () => {
   const shop = shopWithWorker([])
-  shop.startRelease({ worker: 'v2' }, { Size: 2 })
+  shop.startRelease({ worker: 'v2', web: 'bad' }, { terms: { web: after('worker') } })
   shop.wait(10_000)
-  shop.write(shop.specWith('web', 'bad'))
-  shop.converge()
   assert.deepEqual(shop.started, ['db db', 'worker v2'], 'the new task waits for the digest')
 
   shop.answer({ web: 'uploaded' })
@@ -133,18 +130,19 @@ test('what the former version wrote after the restore point is no change', () =>
   assert.deepEqual(shop.started, former)
 })
 
-test('a service that the deploy has created is stopped, and one that arrives late goes back', () => {
+test('a service that the deploy has created is stopped, and one whose turn has not come stays as it is', () => {
   const shop = shopWithWorker([])
-  shop.startRelease({ web: 'bad' }, { Size: 3 })
-  const added = { Name: 'mailer', Labels, TaskTemplate: { ContainerSpec: { Image: 'v2' } } }
-  shop.apply(createService(shop, 'mailer'.padEnd(25, '0'), added, shop.terms))
+  const mailer = { Name: 'mailer', Labels, TaskTemplate: { ContainerSpec: { Image: 'v2' } } }
+  const { specVersion } = shop.service('worker')
+  shop.startRelease({ web: 'bad', mailer, worker: 'v2' }, { terms: { worker: after('web') } })
   shop.converge()
   shop.answer()
-  shop.write(shop.specWith('worker', 'v2'))
   shop.wait(10_000)
   assert.deepEqual([shop.started, shop.service('mailer').mesh.isStopped], [former, true])
+  assert.equal(shop.service('worker').specVersion, specVersion)
 
-  shop.write({ ...added, TaskTemplate: { ContainerSpec: { Image: 'v3' } } }, { ID: 'next' })
+  shop.startRelease({ mailer: 'v3' })
+  assert.equal(shop.service('mailer').template.image, 'v3')
   assert.equal(shop.service('mailer').body.PreviousSpec, undefined)
 })
 
@@ -170,7 +168,7 @@ test("another client's update keeps Swarm's rules", () => {
   shop.setImage('worker', 'bad')
   shop.wait(10_000)
   assert.equal(shop.service('worker').updateStatus?.State, 'paused')
-  assert.deepEqual(shop.states, { web: 'completed' })
+  assert.deepEqual([shop.newest.State, shop.service('web').template.image], ['succeeded', 'v2'])
 })
 
 test('a script that has run to its end is not run again by a rollback', () => {
@@ -204,57 +202,39 @@ for (const isNew of [true, false]) {
       shop.converge()
       shop.report(shop.tasksOf('import')[0] ?? assert.fail(), 'complete')
     }
-    shop.startRelease({ worker: 'v2' }, { Size: 2 })
-    const id = 'import'.padEnd(25, '0')
-    if (isNew) shop.apply(createService(shop, id, scriptOf('bad'), shop.terms))
-    else shop.write(scriptOf('bad'))
-
+    shop.startRelease({ worker: 'v2', import: scriptOf('bad') })
     shop.wait(10_000)
     assert.deepEqual(
       [shop.started, shop.states],
-      [former, { worker: 'returned', import: 'failed' }],
+      [former, { worker: 'returned', import: isNew ? 'returned' : 'failed' }],
     )
     assert.equal(shop.tasks.filter((it) => it.serviceName === 'import').length, isNew ? 1 : 2)
   })
 }
-
-test('a service that takes the place of a pruned one keeps running', () => {
-  const shop = shopWithWorker([])
-  shop.startRelease({ worker: 'bad' }, { Size: 2 })
-  const added = { Name: 'mailer', Labels, TaskTemplate: { ContainerSpec: { Image: 'v2' } } }
-  shop.apply(
-    createService(shop, 'mailer'.padEnd(25, '0'), added, { ...shop.terms, HasPruned: true }),
-  )
-  shop.wait(10_000)
-  assert.deepEqual(shop.started, ['db db', 'mailer v2', 'web db', 'worker db'])
-})
 
 test('a second failed deploy starts no old code, and every target is still the last whole version', () => {
   const shop = shopWithWorker([])
   shop.startRelease({ web: 'bad', worker: 'v2' })
   shop.wait(6000)
   shop.answer({ web: 'other' })
-  shop.startRelease({ web: 'bad2', worker: 'v3' }, { continues: true })
+  shop.startRelease({ web: 'bad2', worker: 'v3' })
   shop.wait(6000)
   shop.answer()
   assert.match(shop.service('web').body.Deploy?.Obstacle ?? '', /an earlier deploy/)
 
+  const before = readSet(shop.catalog, shop.newest, 'Before')
   for (const name of ['web', 'worker']) {
-    const { Spec, PreviousSpec } = shop.service(name).body
-    assert.equal(PreviousSpec?.TaskTemplate.ContainerSpec.Image, 'db')
-    assert.notEqual(deployNumberOf(PreviousSpec), deployNumberOf(Spec))
+    assert.equal(before.get(name)?.Spec.TaskTemplate.ContainerSpec.Image, 'db')
   }
 })
 
 test('a single replica stops before the job on its volume, and starts after it', () => {
   const shop = shopWithJob()
-  shop.release({ web: 'v2' }, { Size: 2, terms: afterJob })
-  shop.finish('copying')
+  shop.release({ web: 'v2', migrate: 'v2' }, { terms: afterJob })
   shop.wait(30_000)
-  assert.deepEqual(shop.started, ['db db', 'web db'], 'it serves until the job is submitted')
+  assert.deepEqual(shop.started, ['db db', 'web db'], 'it serves during the first copy')
 
-  shop.write(shop.specWith('migrate', 'v2'))
-  shop.converge()
+  shop.finish('copying')
   assert.deepEqual(shop.started, ['db db'], 'the copy is finished after its last write')
   shop.finish('finishing')
   shop.wait(3_600_000)
@@ -268,10 +248,7 @@ test('a single replica stops before the job on its volume, and starts after it',
 
 test('a site stops before its database, and starts after it', () => {
   const shop = new Shop()
-  shop.release(
-    { web: 'v2', db: 'v2' },
-    { terms: { web: { StartsAfter: ['db'], StopsBefore: ['db'] } } },
-  )
+  shop.release({ web: 'v2', db: 'v2' }, { terms: { web: { ...after('db'), StopsBefore: ['db'] } } })
   shop.reportPhase('copying')
   for (let pass = 0; pass < 5; pass++) shop.pass()
   assert.deepEqual(shop.started, ['db db'], 'the database serves while the site drains')
@@ -283,10 +260,13 @@ test('a site stops before its database, and starts after it', () => {
   assert.deepEqual(shop.started, ['db v2', 'web v2'])
 })
 
-test('a replica whose job is never submitted goes back without a stop', () => {
+test('a replica whose job finds no node goes back without a stop', () => {
   const shop = shopWithJob()
   const { id } = shop.site
-  shop.release({ web: 'v2' }, { Size: 2, terms: afterJob })
+  const job = shop.specWith('migrate', 'v2')
+  const Placement = { Constraints: ['node.hostname==none'] }
+  const migrate = { ...job, TaskTemplate: { ...job.TaskTemplate, Placement } }
+  shop.release({ web: 'v2', migrate }, { terms: afterJob })
   shop.finish('copying')
   shop.wait(60_000)
   assert.deepEqual(
@@ -323,16 +303,16 @@ test('a job that has completed does not run again when the replica beside it fai
   shop.wait(10_000)
   assert.deepEqual(
     [shop.started, shop.states],
-    [['db db', 'web db'], { web: 'failed', migrate: 'stays' }],
+    [['db db', 'web db'], { web: 'failed', migrate: 'returned' }],
   )
+  assert.equal(shop.tasks.filter((it) => it.serviceName === 'migrate').length, 2)
 })
 
 test('the remedy for a paused replica does not set off the rollback of the others', () => {
   const shop = shopWithJob()
   shop.deploy('worker', { mounts: [], Labels })
   shop.wait(10_000)
-  shop.startRelease({ web: 'v2', migrate: 'v2' }, { Size: 3, terms: afterJob })
-  shop.write(shop.specWith('worker', 'v2'))
+  shop.startRelease({ web: 'v2', migrate: 'v2', worker: 'v2' }, { terms: afterJob })
   shop.wait(10_000)
   endJob(shop, 'failed')
   shop.answer({ web: 'other' })
@@ -346,8 +326,7 @@ test('no former version starts beside its job if another service fails meanwhile
   const shop = shopWithJob()
   shop.deploy('worker', { mounts: [], Labels })
   shop.wait(10_000)
-  shop.startRelease({ web: 'v2', migrate: 'v2' }, { Size: 3, terms: afterJob })
-  shop.write(shop.specWith('worker', 'bad'))
+  shop.startRelease({ web: 'v2', migrate: 'v2', worker: 'bad' }, { terms: afterJob })
   shop.wait(10_000)
   shop.answer()
   assert.deepEqual(shop.started, ['db db', 'migrate v2', 'worker db'])

@@ -2,11 +2,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { beginForService } from '#api/services/begin-restore-point.ts'
 import { imagesOfSetAside } from '#model/backup/image-sets.ts'
-import { updateChange } from '#model/catalog-object.ts'
-import { chooseRestorePoint } from '#model/data-rollback.ts'
 import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
 import { dependsOnLabel } from '#model/dependencies.ts'
-import { restorePointOf, restorePointsOf, storeRestorePoint } from '#model/volumes/restore-point.ts'
+import { chooseStackRestorePoint } from '#model/releases/rollback-target.ts'
+import { restorePointOf, restorePointsOf } from '#model/volumes/restore-point.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { volumeMount } from '../homes/home-cluster.ts'
@@ -115,17 +114,18 @@ test('a rollback that a home cannot finish ends, is reported, and can be repeate
   shop.beginRollback()
   shop.converge()
   shop.finish('installing')
-  assert.deepEqual([shop.point.Phase, shop.point.Rollback], ['restored', Rollback])
+  assert.equal(shop.point.Phase, 'restored')
+  assert.deepEqual(shop.point.Rollback, { ...Rollback, Release: 'shop/3' })
   assert.deepEqual(shop.started, ['db db', 'web db'])
 })
 
 test('after two failed deploys, a rollback takes the restore point of the version to which it returns', () => {
   const shop = pausedShop()
   const { Id } = shop.point
-  shop.startRelease({ web: 'bad2', db: 'v3' }, { continues: true })
+  shop.startRelease({ web: 'bad2', db: 'v3' })
   shop.wait(60_000)
   assert.notEqual(shop.point.Id, Id)
-  assert.equal(chooseRestorePoint(shop.catalog, 'shop')?.Id, Id)
+  assert.equal(chooseStackRestorePoint(shop.catalog, 'shop')?.Id, Id)
 
   shop.addService('worker', { Labels })
   shop.converge()
@@ -156,20 +156,20 @@ test('every deploy makes a restore point; three stay, and the target of a rollba
   const { Id } = failing.point
   for (const web of ['bad2', 'bad3', 'bad4']) {
     failing.failingImages.add(web)
-    failing.startRelease({ web }, { continues: true })
+    failing.startRelease({ web })
     failing.wait(60_000)
   }
   assert.equal(idsOf(failing).length, 3)
-  assert.equal(chooseRestorePoint(failing.catalog, 'shop')?.Id, Id)
+  assert.equal(chooseStackRestorePoint(failing.catalog, 'shop')?.Id, Id)
 })
 
-for (const [IsOptional, outcome] of [
-  [false, ['aborted', ['db db', 'web db']]],
-  [true, ['skipped', ['db db', 'web v2']]],
+for (const [RestorePoint, outcome] of [
+  ['required', ['aborted', ['db db', 'web db']]],
+  ['optional', ['skipped', ['db db', 'web v2']]],
 ] as const) {
   test(`a copy that fails, or is not made in time, ends with the phase ${outcome[0]}`, () => {
     const shops = [new Shop(), new Shop(), new Shop()] as const
-    for (const shop of shops) shop.release({ web: 'v2' }, { IsOptional })
+    for (const shop of shops) shop.release({ web: 'v2' }, { RestorePoint })
     const [early, late, silent] = shops
     early.finish('copying', { b: { error: 'its disk is not mounted' } })
     late.finish('copying')
@@ -190,7 +190,7 @@ test('a restore of one volume leaves the restore points as copies, which no roll
     restorePointsOf(shop.catalog).map(([id]) => id),
     [`shop/${Id}`],
   )
-  assert.equal(chooseRestorePoint(shop.catalog, 'shop'), undefined)
+  assert.equal(chooseStackRestorePoint(shop.catalog, 'shop'), undefined)
 })
 
 test('a writer in a crash loop is stopped for the copy', () => {
@@ -205,19 +205,6 @@ test('a writer in a crash loop is stopped for the copy', () => {
 
   shop.finish('finishing')
   assert.deepEqual(shop.started, ['db db', 'web v2'])
-})
-
-test('a leader closes the undo window that 1.3 has left open', () => {
-  const shop = new Shop()
-  shop.startRelease({ web: 'v2' })
-  const Undo = { Sites: [shop.service('web').id], Nodes: [] }
-  shop.apply([
-    storeRestorePoint(shop.catalog, 'shop', { ...shop.point, ...{ Undo } }) ?? assert.fail(),
-  ])
-  const stored = shop.catalog.get('task', shop.site.id) ?? assert.fail()
-  shop.apply([updateChange(stored, { ...shop.site.body, IsWithheld: true })])
-  shop.converge()
-  assert.deepEqual([shop.site.body.IsWithheld, shop.site.state], [undefined, 'running'])
 })
 
 test('a stopped site waits for a silent home for 15 s, and then gets its former version', () => {
@@ -257,10 +244,10 @@ test('a home that works on the last changes gets two minutes, for as long as it 
 })
 
 test('without room the old version keeps serving, unless the deploy has accepted that', () => {
-  const [required, optional] = [false, true].map((IsOptional) => {
+  const [required, optional] = (['required', 'optional'] as const).map((RestorePoint) => {
     const shop = new Shop()
     const { id } = shop.site
-    shop.release({ web: 'v2' }, { IsOptional })
+    shop.release({ web: 'v2' }, { RestorePoint })
     const { ID } = shop.point.Volumes.find(({ Name }) => Name === 'rows') ?? assert.fail()
     shop.finish('copying', { b: { refused: { [ID]: 'no room' }, withoutRoom: [ID] } })
     const serves = shop.tasksOf('web').some((it) => it.id === id && it.isRunnable)
@@ -346,7 +333,7 @@ test('a volume that its home cannot copy is left out', () => {
   )
 })
 
-test('a restore point goes after seven days, under disk pressure, and if no deploy follows its start', () => {
+test('a restore point goes after seven days, under disk pressure, and if its deploy starts no new code', () => {
   for (const end of [
     (it: Shop) => it.advance(7 * 86_400_000),
     (it: Shop) => it.setDiskPressure('b', 'critical'),
@@ -361,7 +348,7 @@ test('a restore point goes after seven days, under disk pressure, and if no depl
   }
 
   const shop = new Shop()
-  shop.release({})
+  shop.release({ web: 'db' })
   shop.finish('copying')
   shop.wait(15 * 60_000)
   assert.equal(restorePointOf(shop.catalog, 'shop'), undefined)

@@ -1,41 +1,45 @@
 // A stack whose deploys, restore points and comparisons a test advances by hand.
 import assert from 'node:assert/strict'
-import { beginForDeploy } from '#api/services/begin-restore-point.ts'
+import type { ReleaseWrite } from '#api/releases/access.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
-import { beginRollback, chooseRestorePoint } from '#model/data-rollback.ts'
-import { withDeployNumber } from '#model/deploy-mark.ts'
-import { namespaceLabel, type DeployTerms, type ServiceSpec } from '#model/docker.ts'
+import type { ServiceDependency } from '#model/dependencies.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
+import { releaseIdOf, releasesOf, type Release } from '#model/releases/release.ts'
+import type { RollbackChoice } from '#model/releases/rollback-target.ts'
+import type { DeployRequest } from '#model/responses/releases.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
-import { servicesOf } from '#model/service.ts'
+import { serviceByName, withStopped } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
-import {
-  homesOf,
-  promoteRestorePoint,
-  restorePointOf,
-  type RestorePoint,
-} from '#model/volumes/restore-point.ts'
-import { updateService } from '#test/support/api-writes.ts'
+import { homesOf, restorePointOf, type RestorePoint } from '#model/volumes/restore-point.ts'
+import { deployStack, rollBackStack, type DeployedService } from '#test/support/release-writes.ts'
 import { HomeCluster, volumeMount } from '../homes/home-cluster.ts'
 
 export const Labels = { [namespaceLabel]: 'shop' }
 
 type Report = Partial<RestorePointRecord>
 
-interface ReleaseOptions {
-  /** It has the number of the deploy before it. */
-  readonly continues?: boolean
-  readonly IsOptional?: boolean
-  /** The number of services that it is to write, if it writes fewer at first. */
-  readonly Size?: number
-  readonly terms?: Readonly<Record<string, Partial<DeployTerms>>>
+/** By the name of a service: its new image, or its whole spec. */
+type Versions = Readonly<Record<string, string | ServiceSpec>>
+
+/** What a deploy has besides its specs. */
+export interface ReleaseOptions extends Partial<Omit<DeployRequest, 'Services'>> {
+  /** By the name of a service: the rest of its part in the request. One without a version stays as it is. */
+  readonly terms?: Readonly<Record<string, Partial<DeployedService>>>
 }
+
+/** Returns the terms of a service that starts once others are healthy. */
+export const after = (...names: string[]): { Dependencies: ServiceDependency[] } => ({
+  Dependencies: names.map((service) => ({
+    service,
+    condition: 'service_healthy',
+    isRequired: true,
+  })),
+})
 
 /** The stack `shop`: a site with uploads on `a`, and a private database on `b`. */
 export class Shop extends HomeCluster {
   #reports = new Map<NodeId, Map<string, RestorePointRecord>>()
-  #number = 0
-  #terms = { ID: '', Size: 0 }
 
   constructor() {
     super()
@@ -63,12 +67,19 @@ export class Shop extends HomeCluster {
     return started.map(({ serviceName, spec }) => `${serviceName} ${spec.image}`).sort()
   }
 
-  /** By name: where each service is in its deploy. */
+  get newest(): Release {
+    return releasesOf(this.catalog, 'shop')[0] ?? assert.fail('there is no release')
+  }
+
+  /** By name: where each service is whose turn in the newest release has come. */
   get states(): Record<string, string> {
+    const { newest } = this
     return Object.fromEntries(
-      servicesOf(this.catalog).flatMap(({ name, body }) =>
-        body.Deploy ? [[name, body.Deploy.State]] : [],
-      ),
+      newest.Services.flatMap(({ Name, Outcome }) => {
+        const { ID, State } = serviceByName(this.catalog, Name)?.body.Deploy ?? {}
+        const state = ID === releaseIdOf(newest) ? State : Outcome
+        return state ? [[Name, state]] : []
+      }),
     )
   }
 
@@ -76,34 +87,27 @@ export class Shop extends HomeCluster {
     return this.tasksOf('web').at(-1) ?? assert.fail('the site has no task')
   }
 
-  /** The terms of the last deploy. */
-  get terms(): DeployTerms {
-    return this.#terms
+  /** Does what `stack deploy` asks of the API, without a pass. Returns the number of the release. */
+  submit(versions: Versions, { terms = {}, ...options }: ReleaseOptions = {}): number | null {
+    const services = Object.keys({ ...versions, ...terms }).map((Name) => {
+      const version = versions[Name]
+      const Spec = typeof version === 'string' ? this.specWith(Name, version) : version
+      return { Name, ...(Spec && { Spec }), ...terms[Name] }
+    })
+    return this.#store(deployStack(this, 'shop', services, options))
   }
 
-  /** Does what `stack deploy` does, for new images by the names of their services. */
-  release(images: Readonly<Record<string, string>>, options: ReleaseOptions = {}): void {
-    const { continues, IsOptional, Size = Object.keys(images).length, terms = {} } = options
-    if (!continues) this.#number++
-    this.#terms = { ID: `deploy ${this.catalog.index}`, Size }
-    const wanted = { Deploy: this.#number, IsOptional }
-    this.apply(beginForDeploy(this, 'shop', wanted))
-    for (const [name, image] of Object.entries(images)) {
-      this.write(this.specWith(name, image), terms[name])
-    }
+  /** Deploys with a restore point, and runs until the leader waits for the homes. */
+  release(versions: Versions, options: ReleaseOptions = {}): void {
+    this.submit(versions, { RestorePoint: 'required', ...options })
     this.converge()
   }
 
-  /** Writes a service as a part of the last deploy. */
-  write(spec: ServiceSpec, terms: Partial<DeployTerms> = {}): void {
-    const marked = withDeployNumber(spec, this.#number)
-    this.apply(updateService(this, this.service(spec.Name), marked, { ...this.#terms, ...terms }))
-  }
-
   specWith(name: string, Image: string): ServiceSpec {
-    const { Spec } = this.service(name).body
+    const { Spec, Inactive } = this.service(name).body
     const ContainerSpec = { ...Spec.TaskTemplate.ContainerSpec, Image }
-    return { ...Spec, TaskTemplate: { ...Spec.TaskTemplate, ContainerSpec } }
+    const spec = { ...Spec, TaskTemplate: { ...Spec.TaskTemplate, ContainerSpec } }
+    return Inactive === undefined ? spec : withStopped(spec, false)
   }
 
   /** Lets the nodes report on the current phase, without a pass. */
@@ -142,24 +146,27 @@ export class Shop extends HomeCluster {
   }
 
   /** Releases, and runs up to the pass that starts the new tasks. */
-  startRelease(images: Readonly<Record<string, string>>, options?: ReleaseOptions): void {
-    this.release(images, options)
+  startRelease(versions: Versions, options?: ReleaseOptions): void {
+    this.release(versions, options)
     this.finish('copying')
     this.reportPhase('finishing')
     this.pass()
   }
 
-  /** Does what `stack rollback --data` asks of the API. */
-  beginRollback(): void {
-    const { catalog } = this
-    const point = chooseRestorePoint(catalog, 'shop') ?? assert.fail('there is no restore point')
-    this.apply(promoteRestorePoint(catalog, 'shop', beginRollback(catalog, point, this.nowMs)))
+  /** Does what `stack rollback` asks of the API, by default with `--data`. Returns the number of the release. */
+  beginRollback(choice: RollbackChoice = { HasData: true }): number | null {
+    return this.#store(rollBackStack(this, 'shop', choice))
   }
 
   /** Runs a rollback up to the phase `preparing`. */
   rollBack(): void {
     this.beginRollback()
     this.finish('checking')
+  }
+
+  #store({ Number, transactions }: ReleaseWrite): number | null {
+    for (const changes of transactions) this.apply(changes)
+    return Number
   }
 
   #report(node: NodeId, id: string, record: RestorePointRecord): void {

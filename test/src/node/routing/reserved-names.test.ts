@@ -1,71 +1,85 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { deleteChange, newObject } from '#model/catalog-object.ts'
-import { reservedNamesKind } from '#model/cluster/reserved-names.ts'
-import { namespaceLabel } from '#model/docker.ts'
+import { deleteChange } from '#model/catalog-object.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { projectObject } from '#model/kinds.ts'
-import { deployLabel, serviceView } from '#model/service.ts'
+import { releaseSpecKind } from '#model/releases/release-spec.ts'
+import { releaseKind, releasesOf } from '#model/releases/release.ts'
+import { serviceView } from '#model/service.ts'
 import { NetworkDeriver } from '#node/routing/derive-networks.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
+import { deployStack } from '#test/support/release-writes.ts'
 
-const labelsOf = (deploy: number) => ({ [namespaceLabel]: 'shop', [deployLabel]: String(deploy) })
-
-/** Runs `shop_web` of the second deploy. */
+/** Runs `shop_web` on a network that other stacks may share. */
 function startShop() {
   const cluster = new FakeCluster()
   const self = cluster.addNode('n1')
   const Target = cluster.addNetwork('shared', '10.0.2.0/24')
-  const add = (name: string): string =>
-    cluster.addService(`shop_${name}`, {
-      Labels: labelsOf(2),
-      TaskTemplate: { ContainerSpec: { Image: name }, Networks: [{ Target, Aliases: [name] }] },
-    })
+  const specOf = (name: string, Image = name): ServiceSpec => ({
+    Name: `shop_${name}`,
+    Labels: { [namespaceLabel]: 'shop' },
+    TaskTemplate: { ContainerSpec: { Image }, Networks: [{ Target, Aliases: [name] }] },
+  })
+  const add = (name: string): string => cluster.addService(`shop_${name}`, specOf(name))
   const web = add('web')
   cluster.converge()
 
   const deriver = new NetworkDeriver()
-  const reserved = () =>
-    deriver.derive({ view: cluster.view, self, version: 1 }).networks[0]?.reserved
-  const reserve = (): void => {
-    const Networks = [{ Name: 'shared', Aliases: ['web', 'db'] }]
-    const object = newObject(reservedNamesKind, 'shop', { Deploy: 2, Networks })
-    cluster.apply([{ kind: 'create', object }])
+  const network = () => deriver.derive({ view: cluster.view, self, version: 1 }).networks[0]
+  const reserved = () => network()?.reserved
+  const names = () => network()?.services.flatMap((it) => `${it.stack} ${it.aliases.join()}`)
+
+  /** Stores a release whose new database waits for the site. */
+  const release = (webImage: string): void => {
+    const Dependencies = [
+      { service: 'shop_web', condition: 'service_healthy', isRequired: true },
+    ] as const
+    const { transactions } = deployStack(cluster, 'shop', [
+      { Name: 'shop_web', Spec: specOf('web', webImage) },
+      { Name: 'shop_db', Spec: specOf('db'), Dependencies },
+    ])
+    for (const changes of transactions) cluster.apply(changes)
   }
   assert.equal(reserved(), undefined)
-  return { cluster, self, add, web, reserved, reserve }
+  return { cluster, self, add, web, reserved, names, release }
 }
 
-const onlyDb = [{ stack: 'shop', names: ['db'] }]
+const bothNames = ['shop db', 'shop web']
 
-test('a name is reserved until its service exists', () => {
-  const { add, reserved, reserve } = startShop()
-  reserve()
-  assert.deepEqual(reserved(), onlyDb)
-  add('db')
-  assert.equal(reserved(), undefined)
+test("a new service's name is its stack's before its turn", () => {
+  const { cluster, names, release } = startShop()
+  assert.deepEqual(names(), ['shop web'])
+  release('v2')
+  assert.deepEqual(names()?.sort(), bothNames)
+
+  cluster.converge()
+  assert.deepEqual(names()?.sort(), bothNames)
+  assert.ok(cluster.tasks.every(({ serviceName }) => serviceName === 'shop_web'))
 })
 
-test('a rollback or the next deploy ends the reservation', () => {
-  const { cluster, reserved, reserve } = startShop()
-  reserve()
-  cluster.patchSpec('shop_web', { Labels: labelsOf(1) })
-  assert.equal(reserved(), undefined)
-
-  cluster.patchSpec('shop_web', { Labels: labelsOf(2) })
-  assert.deepEqual(reserved(), onlyDb)
-  cluster.apply([deleteChange(reservedNamesKind, 'shop', null)])
-  assert.equal(reserved(), undefined)
+test("the name stays its stack's after the release has gone back", () => {
+  const { cluster, names, release } = startShop()
+  cluster.failingImages.add('bad')
+  release('bad')
+  cluster.converge()
+  cluster.advance(10_000)
+  cluster.converge()
+  assert.equal(releasesOf(cluster.catalog, 'shop')[0]?.State, 'went back')
+  assert.deepEqual(names()?.sort(), bothNames)
 })
 
-test('a worker gets the names, and the number of the deploy', () => {
-  const { cluster, self, web, reserve } = startShop()
-  reserve()
+test('a worker gets the names, and no release', () => {
+  const { cluster, self, release } = startShop()
+  release('v2')
   const { catalog } = cluster.view
   const viewer = { catalog, worker: self, isGranted: false }
-  const seen = (kind: string, id: string) =>
-    projectObject(catalog.get(kind, id) ?? assert.fail(), viewer) ?? assert.fail()
-  assert.deepEqual(seen(reservedNamesKind, 'shop'), catalog.get(reservedNamesKind, 'shop'))
-  assert.deepEqual(serviceView(seen('service', web)).labels, labelsOf(2))
+  const seen = (kind: string) => catalog.list(kind).map((it) => projectObject(it, viewer) ?? null)
+
+  const aliases = seen('service')
+    .flatMap((it) => serviceView(it ?? assert.fail()).body.Spec.TaskTemplate.Networks ?? [])
+    .flatMap(({ Aliases = [] }) => Aliases)
+  assert.deepEqual(aliases.sort(), ['db', 'web'])
+  assert.deepEqual([...new Set([...seen(releaseKind), ...seen(releaseSpecKind)])], [null])
 })
 
 test("a removed stack's names are reserved until its last task has ended", () => {
