@@ -11,10 +11,13 @@ import { isInternalKind, kindsWhere } from '#model/kinds.ts'
 import { serviceClaims, serviceView, servingOf } from '#model/service.ts'
 import { splitIntoBatches } from '#model/transactions.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
+import { planReleases, releaseKinds } from './restore-releases.ts'
 import type { ClusterSnapshot } from './snapshot-file.ts'
 
-/** The kinds that a restore creates and deletes. It never adds or removes a node. */
-export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored')
+/** The kinds that a restore creates and deletes, besides `releaseKinds`. It never adds or removes a node. */
+export const restoredKinds = kindsWhere(({ snapshot }) => snapshot === 'restored').filter(
+  (kind) => !releaseKinds.includes(kind),
+)
 
 const addedKinds = kindsWhere(({ snapshot }) => snapshot === 'added')
 
@@ -51,7 +54,7 @@ export function planRestore(
 
   const creations: Change[] = []
   const updates: Change[] = []
-  const releases: Change[] = []
+  const freedClaims: Change[] = []
   for (const object of saved) {
     const existing = catalog.get(object.kind, object.id)
     const restored = withNewVersion(object, catalog, nowMs)
@@ -59,7 +62,7 @@ export function planRestore(
     else if (!isSame(existing, object)) {
       updates.push(update(restored))
       if (existing.claims.some((claim) => !object.claims.includes(claim))) {
-        releases.push(releaseClaims(existing, object))
+        freedClaims.push(releaseClaims(existing, object))
       }
     }
   }
@@ -74,14 +77,29 @@ export function planRestore(
     updates.push(update({ kind, id, claims, body: toJson(withNewSpec(body as SpecVersioned)) }))
   }
 
+  const releases = planReleases(catalog, snapshot.objects, nowMs)
+  const afterServices = creations.findLastIndex(isOfService) + 1
+  const steps = [
+    additions,
+    releases.first,
+    [...releases.removals, ...removals],
+    freedClaims,
+    updates,
+    creations.toSpliced(afterServices, 0, ...releases.creations),
+    releases.last,
+  ]
+
   return {
-    batches: [additions, removals, releases, updates, creations].flatMap(splitIntoBatches),
+    batches: steps.flatMap(splitIntoBatches),
     created: describeChanges(catalog, [...additions, ...creations]),
     updated: describeChanges(catalog, updates),
     removed: describeChanges(catalog, removals),
     missingNodes: nodes.filter(({ id }) => catalog.get('node', id) === undefined).map(nameOfNode),
   }
 }
+
+const isOfService = (change: Change): boolean =>
+  change.kind !== 'delete' && change.object.kind === 'service'
 
 /** Names the changed objects that an operator knows. The versions of a secret share one name. */
 function describeChanges(catalog: CatalogReader, changes: readonly Change[]): string[] {
@@ -188,7 +206,8 @@ function isSame(existing: StoredObject, saved: NewObject): boolean {
   if (existing.kind !== 'service') return jsonEqual(existing.body, saved.body)
   const current = typedBody('service', existing)
   const restored = typedBody('service', saved)
-  return jsonEqual(current.Spec, restored.Spec) && jsonEqual(current.Endpoint, restored.Endpoint)
+  const fields = ['Spec', 'Endpoint', 'Inactive'] as const
+  return fields.every((field) => jsonEqual(current[field], restored[field]))
 }
 
 /** Gives a service a new spec version. Tasks are compared by it, so it must not go backwards. */

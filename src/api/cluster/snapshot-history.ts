@@ -9,6 +9,7 @@ import { EncryptedFile } from '#mesh/storage/encrypted-file.ts'
 import { typedBody } from '#model/catalog-object.ts'
 import { servicesOf } from '#model/service.ts'
 import type { ApiDeps } from '../server/deps.ts'
+import { releaseKind } from '#model/releases/release.ts'
 import { restoredKinds } from './restore-plan.ts'
 import { encodeSnapshot, takeSnapshot } from './snapshot-file.ts'
 
@@ -211,11 +212,13 @@ export function openSnapshotFile(disk: Disk, file: string): EncryptedFile {
  */
 function revisionOf(object: StoredObject): string {
   const { kind, id, version } = object
+  if (kind === releaseKind) return `${id} ${typedBody(kind, object).State}`
   if (kind === 'service') return `${id} ${typedBody(kind, object).SpecVersion?.Index}`
   return `${id} ${kind === 'node' ? JSON.stringify(typedBody(kind, object).Spec) : version}`
 }
 
 function digestOf(catalog: CatalogReader): string {
-  const objects = ['cluster', 'node', ...restoredKinds].flatMap((kind) => catalog.list(kind))
+  const kinds = ['cluster', 'node', releaseKind, ...restoredKinds]
+  const objects = kinds.flatMap((kind) => catalog.list(kind))
   return createHash('sha256').update(objects.map(revisionOf).join('\n')).digest('hex').slice(0, 16)
 }

@@ -32,18 +32,25 @@ const holdsOf = memoize((objects: readonly StoredObject[]) => {
 
 /** By the id of a version of a secret or config: until when a release keeps it. */
 export const heldVersionsOf = (catalog: CatalogReader): ReadonlyMap<string, number> =>
-  versionHolds.getOrInsertComputed(heldSpecsOf(catalog), (specs) => {
-    const untilMsByVersion = new Map<string, number>()
-    for (const [specId, untilMs] of specs) {
-      const object = catalog.get(releaseSpecKind, specId)
-      for (const id of object ? versionIdsOf(object) : []) {
-        untilMsByVersion.set(id, Math.max(untilMs, untilMsByVersion.get(id) ?? 0))
+  versionHoldsOf(catalog.list(releaseSpecKind)).getOrInsertComputed(
+    heldSpecsOf(catalog),
+    (specs) => {
+      const untilMsByVersion = new Map<string, number>()
+      for (const [specId, untilMs] of specs) {
+        const object = catalog.get(releaseSpecKind, specId)
+        for (const id of object ? versionIdsOf(object) : []) {
+          untilMsByVersion.set(id, Math.max(untilMs, untilMsByVersion.get(id) ?? 0))
+        }
       }
-    }
-    return untilMsByVersion
-  })
+      return untilMsByVersion
+    },
+  )
 
-const versionHolds = new WeakMap<ReadonlyMap<string, number>, ReadonlyMap<string, number>>()
+/** The cache for one list of specs. A restore writes the specs after their releases. */
+const versionHoldsOf = memoize(
+  (_specs: readonly StoredObject[]) =>
+    new WeakMap<ReadonlyMap<string, number>, ReadonlyMap<string, number>>(),
+)
 
 const versionIdsOf = memoize((object: StoredObject) =>
   referencesOf(releasedServiceOf(object).Spec.TaskTemplate.ContainerSpec).map(({ id }) => id),

@@ -80,7 +80,7 @@ export interface Release {
   /** Who made it. Absent if the leader has made it from a deploy of meshd 1.4. */
   readonly User?: string
   readonly AtMs: number
-  /** The catalog's index when it was made. */
+  /** The catalog's index when it was made. A secret that is written later was rotated. A restore sets the maximum. */
   readonly Index: number
   readonly State: ReleaseState
   readonly Cause?: ReleaseCause

@@ -6,6 +6,7 @@ import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { BackupSubject } from '#model/backup/planning/coverage.ts'
 import type { BackupRepository } from '#model/backup/repository.ts'
 import { memoize, typedBody } from '#model/catalog-object.ts'
+import { activeReleasesOf, releaseIdOf } from '#model/releases/release.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
 
 /** How long after a deploy, a removal or a failover the state is saved. The changes of that time share a backup. */
@@ -82,6 +83,8 @@ export const stateDigestOf = (catalog: CatalogReader): number =>
       catalog.list('service').map((it) => specDigestOf(it).digest),
       ['secret', 'config'].flatMap((kind) => catalog.list(kind).map(({ id }) => id)),
       volumesOf(catalog).map(({ id, home, epoch }) => `${id} ${home} ${epoch}`),
+      // A release that is saved before its end would be restored as failed.
+      ...activeReleasesOf(catalog).map(releaseIdOf),
     ].join(),
   )
 
