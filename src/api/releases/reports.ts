@@ -3,6 +3,7 @@ import * as z from 'zod'
 import { secretsRuleOf } from '#manager/releases/rollback-draft.ts'
 import { historyOf } from '#manager/releases/store-release.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { findRemovedImage } from '#model/images/released-images.ts'
 import { readReleased } from '#model/releases/release-spec.ts'
 import {
   hasTurn,
@@ -77,7 +78,11 @@ export const showHistory: ApiHandler<'GET /mesh/releases/{}'> = async (context, 
     const specs =
       release.State === 'succeeded' ? [...readSet(catalog, release, 'Own').values()] : []
     const Obstacle = specs
-      .map(({ Spec }) => findRollbackObstacle(catalog, withSecrets(Spec), Spec.Name))
+      .map(
+        (it) =>
+          findRemovedImage(catalog, it) ??
+          findRollbackObstacle(catalog, withSecrets(it.Spec), it.Spec.Name),
+      )
       .find((it) => it !== null)
     return {
       ...summaryOf(release, nowMs),

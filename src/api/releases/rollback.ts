@@ -11,11 +11,13 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { drawTicket } from '#model/cluster/stack-ticket.ts'
 import { beginRollback } from '#model/data-rollback.ts'
 import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
+import { findRemovedImage } from '#model/images/released-images.ts'
 import type { RollbackRequest } from '#model/responses/releases.ts'
 import { isUnfinished, releaseIdOf, type Release } from '#model/releases/release.ts'
 import {
   findRestorePointFor,
   findRollbackTarget,
+  readSet,
   type RollbackChoice,
   type RollbackRefusal,
   type RollbackTarget,
@@ -185,8 +187,12 @@ function plan(question: Omit<ReleaseRequest, 'random'>, choice: RollbackChoice):
   checkReleaser(catalog, caller, draft, true)
   if (taken) checkDataRollback(view, caller, taken)
 
+  const stored = readSet(catalog, target.release, target.set)
   for (const { Spec, Action } of draft.own.values()) {
-    const obstacle = Action ? findObstacle(catalog, stack, Spec) : null
+    if (Action === undefined) continue
+    const earlier = stored.get(Spec.Name)
+    const obstacle =
+      (earlier && findRemovedImage(catalog, earlier)) ?? findObstacle(catalog, stack, Spec)
     if (obstacle !== null) throw conflict(`service ${Spec.Name} cannot be rolled back`, obstacle)
   }
   return { newest: newest ?? target.release, target, draft, point }

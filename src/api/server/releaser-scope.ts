@@ -12,6 +12,7 @@ import {
   validateImageReference,
 } from '#model/formats/image-reference.ts'
 import { findNodeControl } from '#model/host-access.ts'
+import { releasedSpecsFollowing } from '#model/images/released-images.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import {
   dataById,
@@ -151,6 +152,11 @@ export class ReleaserScope {
     if (why !== null) {
       const hint = 'give that service another image name, and ask an admin to deploy it once'
       throw releaserRefusal(action, why, hint)
+    }
+
+    if (!releasedSpecsFollowing(this.#catalog, name).every((spec) => this.mayRelease(spec))) {
+      const reach = 'a rollback could give that tag to a service that it may not release'
+      throw releaserRefusal(action, reach, 'push under another tag')
     }
   }
 

@@ -2,7 +2,8 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from '../catalog-object.ts'
 import type { ApiImage } from '../responses/images.ts'
-import { blobsOf, imagesOf, type PushedImage } from './image.ts'
+import { blobsOf, findPushedImage, imagesOf, type PushedImage } from './image.ts'
+import { servingImagesOf } from './released-images.ts'
 import { imageUsersOf } from './retention.ts'
 import { normalizeImage } from '../formats/image-reference.ts'
 
@@ -36,9 +37,14 @@ export function describeImages(
 
   const users = imageUsersOf(catalog)
   const currentUsers = imageUsersOf(catalog, { countsRollbacks: false })
+  const released = Map.groupBy(
+    servingImagesOf(catalog),
+    ({ reference }) => findPushedImage(catalog, reference)?.Digest,
+  )
   const described = [...tags, ...untagged].map((image): ApiImage => {
     const { Name, Digest, Platform, PushedAt } = image
-    const Services = [...(users.get(Digest) ?? [])].sort()
+    const ofReleases = (released.get(Digest) ?? []).map(({ service }) => service)
+    const Services = [...new Set([...(users.get(Digest) ?? []), ...ofReleases])].sort()
     return {
       Name,
       IsTagged: tagged.has(Digest),

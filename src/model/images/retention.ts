@@ -1,5 +1,5 @@
 // Decides which images and blobs the managers keep. An image stays while a tag, a current or previous spec,
-// a task that has not ended or a backup names it.
+// a task that has not ended, a serving release or a backup names it.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { imagesOfBackup } from '../backup/image-sets.ts'
 import { repositoriesOf } from '../backup/repository.ts'
@@ -11,6 +11,7 @@ import { servicesOf, type ServiceView } from '../service.ts'
 import { tasksOf } from '../task.ts'
 import { restorePointKind } from '../volumes/restore-point.ts'
 import { blobsOf, findPushedImage, imagesOf, type ImageBlob, type PushedImage } from './image.ts'
+import { releasedImagesOf, servingImagesOf } from './released-images.ts'
 
 const hourMs = 3_600_000
 const unusedImageMs = 7 * 24 * hourMs
@@ -52,8 +53,16 @@ export function imageUsersOf(
   return users
 }
 
-/** Lists the images that a service needs, or that ran when a listed backup or a restore point was made. Backups hold these. */
-export function neededImagesOf(catalog: CatalogReader): PushedImage[] {
+/**
+ * Lists the images that a service or a release needs, or that ran when a listed backup or a restore point was
+ * made. Backups hold these.
+ *
+ * @param released - The images of the releases that count.
+ */
+export function neededImagesOf(
+  catalog: CatalogReader,
+  released = releasedImagesOf(catalog),
+): PushedImage[] {
   const sets = repositoriesOf(catalog).flatMap((repository) =>
     repository.Backups.map((backup) => imagesOfBackup(catalog, repository, backup)),
   )
@@ -62,7 +71,8 @@ export function neededImagesOf(catalog: CatalogReader): PushedImage[] {
     .list(restorePointKind)
     .flatMap((object) => Object.values(typedBody(restorePointKind, object).Specs))
     .map(({ TaskTemplate }) => TaskTemplate.ContainerSpec.Image)
-  const references = new Set([...ofBackups, ...ofRestorePoints])
+  const ofReleases = released.map(({ reference }) => reference)
+  const references = new Set([...ofBackups, ...ofRestorePoints, ...ofReleases])
   const digests = new Set([
     ...imageUsersOf(catalog).keys(),
     ...[...references].map((reference) => findPushedImage(catalog, reference)?.Digest),
@@ -84,8 +94,9 @@ export const unpinnedUsersOf = (catalog: CatalogReader, tag: string): ServiceVie
   )
 
 /**
- * Returns one transaction, possibly empty. It marks the images that neither a tag nor a service
- * names, and removes those that have been marked for 7 days.
+ * Returns one transaction, possibly empty. It marks the images that no tag, service or serving
+ * release names, and removes those that have been marked for 7 days. So an older release keeps its images for
+ * that time, or until their room is needed.
  */
 export function planImageCollection(
   catalog: CatalogReader,
@@ -93,7 +104,8 @@ export function planImageCollection(
 ): Change[] {
   if (catalog.list('image').length === 0) return []
   const tagged = catalog.list('image-tag').map((tag) => typedBody('image-tag', tag).Digest)
-  const needed = new Set([...tagged, ...neededImagesOf(catalog).map(({ Digest }) => Digest)])
+  const inUse = neededImagesOf(catalog, servingImagesOf(catalog))
+  const needed = new Set([...tagged, ...inUse.map(({ Digest }) => Digest)])
   const keepMs = isShortOfSpace ? shortenedMs : unusedImageMs
   const changes = catalog.list('image').flatMap((object): Change[] => {
     const { kind, id, version } = object

@@ -5,6 +5,7 @@ import type { CatalogIndex, CatalogReader, Change, StoredObject } from '#mesh/ca
 import { deleteChange, newObject, typedBody } from '../catalog-object.ts'
 import type { ServiceDependency } from '../dependencies.ts'
 import type { ServiceSpec } from '../docker.ts'
+import { imageRefOf } from '../formats/image-reference.ts'
 import type { Release } from './release.ts'
 
 /** The catalog kind. Its objects never change. */
@@ -24,6 +25,8 @@ declare module '../catalog-object.ts' {
 export interface ReleasedService {
   readonly Spec: ServiceSpec
   readonly Dependencies: readonly ServiceDependency[]
+  /** Its image was one of the pushed images when it was stored, so no registry can stand in for that. */
+  readonly IsPushed?: true
 }
 
 /** The services of one set of a release, by their names. */
@@ -40,6 +43,15 @@ const specsByStack: CatalogIndex = {
 /** Parses a `release-spec` object. */
 export const releasedServiceOf = (object: StoredObject): ReleasedService =>
   JSON.parse(typedBody(releaseSpecKind, object).Json) as ReleasedService
+
+/** Returns the `Json` of a `release-spec` object. */
+export function encodeReleased(
+  catalog: CatalogReader,
+  { Spec, Dependencies }: ReleasedService,
+): string {
+  const { kind, id } = imageRefOf(Spec.TaskTemplate.ContainerSpec.Image)
+  return JSON.stringify({ Spec, Dependencies, ...(catalog.get(kind, id) && { IsPushed: true }) })
+}
 
 /** Reads a spec as it was stored, without what a person has changed since. */
 export function readReleased(
@@ -78,12 +90,14 @@ export function deleteOtherSpecs(
 /** Gives the specs of a new release their ids, and collects the objects that are not stored yet. */
 export class SpecWriter {
   readonly changes: Change[] = []
+  readonly #catalog: CatalogReader
   readonly #stack: string
   readonly #random: Random
   readonly #idsByJson = new Map<string, string>()
 
   /** @param kept - The stack's releases that stay. Other specs may be deleted at any time. */
   constructor(catalog: CatalogReader, stack: string, kept: readonly Release[], random: Random) {
+    this.#catalog = catalog
     this.#stack = stack
     this.#random = random
     for (const id of specIdsOf(kept)) {
@@ -92,8 +106,8 @@ export class SpecWriter {
     }
   }
 
-  idOf({ Spec, Dependencies }: ReleasedService): string {
-    return this.#idsByJson.getOrInsertComputed(JSON.stringify({ Spec, Dependencies }), (Json) => {
+  idOf(service: ReleasedService): string {
+    return this.#idsByJson.getOrInsertComputed(encodeReleased(this.#catalog, service), (Json) => {
       const id = generateId(this.#random)
       const object = newObject(releaseSpecKind, id, { Stack: this.#stack, Json })
       this.changes.push({ kind: 'create', object })

@@ -3,7 +3,7 @@
 import { newObject } from '#model/catalog-object.ts'
 import { dependsOn, type ServiceDependency } from '#model/dependencies.ts'
 import type { DeployState, ServiceSpec } from '#model/docker.ts'
-import { releaseSpecKind } from '#model/releases/release-spec.ts'
+import { encodeReleased, releaseSpecKind } from '#model/releases/release-spec.ts'
 import {
   isUnfinished,
   releaseIdOf,
@@ -126,7 +126,10 @@ function entryOf(
   // The ids follow from the release, so that a stack of any size is stored over several passes.
   const store = (set: string, Spec: ServiceSpec): string => {
     const specId = `${id}/${name}/${set}`
-    const Json = JSON.stringify({ Spec, Dependencies: dependenciesOf(Spec, body, serving) })
+    const Json = encodeReleased(changeSet.catalog, {
+      Spec,
+      Dependencies: dependenciesOf(Spec, body, serving),
+    })
     const object = newObject(releaseSpecKind, specId, { Stack, Json })
     if (!changeSet.catalog.get(releaseSpecKind, specId))
       changeSet.addChange({ kind: 'create', object })

@@ -9,6 +9,7 @@ import { isInterruption } from '#clients/meshctl/image/push.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { startImageCluster } from '#test/support/images/image-cluster.ts'
 import { blobOf, compressed, pushTestImage, testImage } from '#test/support/images/test-image.ts'
+import { succeeded } from '#test/support/meshctl.ts'
 
 const Platform = { os: 'linux', architecture: 'amd64' }
 const first = testImage(['base', 'one'])
@@ -275,4 +276,26 @@ test('a removal warns of a service that then pulls from a registry', async () =>
   await cluster.createService('web', 'team/app:1')
   const { Warnings } = await cluster.client.call('DELETE /mesh/images/{*}', 'team/app:1')
   assert.match(String(Warnings), /^web has no digest .* pull team\/app:1 from a registry/)
+})
+
+test('the history marks a release whose pushed image was removed, and no rollback deploys it', async () => {
+  await using cluster = await startImageCluster()
+  const deploy = { update_config: { monitor: '1ns' } }
+  for (const build of ['1', '2', '3']) {
+    await pushTestImage(cluster.client, `app:${build}`, testImage([build]))
+    const input = JSON.stringify({ services: { web: { image: `app:${build}`, deploy } } })
+    await succeeded(cluster.meshctl(['stack', 'deploy', '-c', '-', 's'], { input, speedup: 100 }))
+  }
+  await succeeded(cluster.meshctl(['image', 'rm', 'app:1']))
+
+  const obstacle = 's_web needs the pushed image app:1, which was removed'
+  const history = await cluster.client.call('GET /mesh/releases/{}', 's')
+  assert.deepEqual(
+    history.map(({ Obstacle }) => Obstacle),
+    [undefined, undefined, obstacle],
+  )
+  await assert.rejects(
+    cluster.client.call('GET /mesh/releases/{}/rollback', 's', { query: { to: 1 } }),
+    refusal(409, new RegExp(obstacle)),
+  )
 })
