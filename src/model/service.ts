@@ -359,6 +359,13 @@ export function validateServiceName(name: string): string | null {
   return `name ${JSON.stringify(name)} must be letters and digits, with - and _ between them`
 }
 
+/** Whether a service is in the set that serves, or in no stack; see `Service.Inactive`. */
+export const isActiveService = ({ body }: ServiceView): boolean => body.Inactive === undefined
+
+/** Lists the services, except those that a release has left out. */
+export const activeServicesOf = (catalog: CatalogReader): ServiceView[] =>
+  servicesOf(catalog).filter(isActiveService)
+
 /** Takes a service out of the set that serves; see `Service.Inactive`. */
 export function asInactive(service: Service, Inactive: string): Service {
   const { UpdateStatus: _a, Amendment: _b, Stable: _c, HeldRoutes: _d, ...body } = service

@@ -25,7 +25,7 @@ import { findNetworkProblem } from '#model/cluster/edge-network.ts'
 import { containerSourcesOf, trustWarnings } from '#model/cluster/proxy-trust.ts'
 import type { RouteExamination, UnservedRoute } from '#model/diagnosis/observations.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { servicesOf, servingById, type ServiceView } from '#model/service.ts'
+import { activeServicesOf, servingById, type ServiceView } from '#model/service.ts'
 import type { ApiRouter, RouterAccess } from '#model/responses/extensions.ts'
 import { endpointsOf, serverId } from '#node/routing/derive-edge.ts'
 import { observedHealth } from '#node/routing/node-health.ts'
@@ -167,7 +167,7 @@ export function examineRoutes(
     ],
     conflicts: [
       ...findNameWarnings(compiled).map(shorten),
-      ...servicesOf(view.catalog).flatMap((service) =>
+      ...activeServicesOf(view.catalog).flatMap((service) =>
         findContainerLabels(service).map((text) => `service ${service.name}: ${shorten(text)}`),
       ),
       ...new Set(
@@ -214,7 +214,7 @@ function serviceProblems(
   { problems, routers }: CompiledEdge,
 ): ReadonlyMap<string, readonly string[]> {
   const all = new Map(problems)
-  for (const service of servicesOf(catalog)) {
+  for (const service of activeServicesOf(catalog)) {
     const found = findContainerLabels(service)
     if (found.length > 0) all.set(service.id, [...(all.get(service.id) ?? []), ...found])
   }

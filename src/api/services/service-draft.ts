@@ -223,7 +223,8 @@ function besideRelease(current: Service, next: Service): Service {
   return isStopped(next.Spec.Labels) ? asInactive(member, Inactive) : next
 }
 
-const inactiveError = ({ Spec, Inactive }: Service): ApiError =>
+/** Returns the 409 for a request that would start an inactive service. */
+export const inactiveError = ({ Spec, Inactive }: Service): ApiError =>
   conflict(
     `service ${Spec.Name} is no part of what its stack runs now`,
     Inactive,

@@ -26,6 +26,7 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
+import { inactiveError } from '../services/service-draft.ts'
 import { renderTraffic } from './render-traffic.ts'
 import { storeWake } from './waker.ts'
 import { renderChanges } from './canary-changes.ts'
@@ -85,6 +86,7 @@ export const wakeOnRequest: ApiHandler<'POST /services/{}/wake'> = async (contex
   await retryOnContention(context, async (view) => {
     const service = findServiceView(view, request.reference)
     const { name, mode, mesh } = service
+    if (service.body.Inactive !== undefined) throw inactiveError(service.body)
     if (isScaledToZero(mode)) {
       const command = mesh.isStopped ? `start ${name}` : `scale ${name}=1`
       const why = `it is ${mesh.isStopped ? 'stopped' : 'scaled to 0'}, and not asleep`

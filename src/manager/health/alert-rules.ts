@@ -20,6 +20,7 @@ import { repeatedOomKills } from './oom-rules.ts'
 import { repeatedOverloads } from './overload-rules.ts'
 import { lostQuorum } from './raft-rules.ts'
 import { danglingReferences } from './reference-rules.ts'
+import { releaseVerdicts } from './release-rules.ts'
 import { closedEdge, unreadyContainers } from './route-rules.ts'
 import { serviceConditions, type ServiceFacts } from './service-rules.ts'
 import { closedPorts } from './traffic-rules.ts'
@@ -64,6 +65,7 @@ export function* clusterConditions(facts: ClusterFacts): Generator<Verdict[]> {
   yield unreadyContainers(view)
   yield failingRequestVerdicts(facts)
   yield repeatedOomKills(facts)
+  yield releaseVerdicts(view.catalog)
   yield* serviceConditions(facts)
 }
 

@@ -15,7 +15,7 @@ import { startWatcherCommand } from '#model/edge/settings.ts'
 import { routeLabel } from '#model/edge/read/mesh-route.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { servicesOf } from '#model/service.ts'
+import { activeServicesOf } from '#model/service.ts'
 import { asArgument, checkEachNode, distinct, gapOf, type DoctorCheck } from './check.ts'
 import type { Condition } from './condition.ts'
 import { maxListenDelayMs } from './service-rules.ts'
@@ -68,7 +68,7 @@ export const routesCheck: DoctorCheck = {
 /** Reports the services with `mesh.route` while the edge is off. Traefik's labels may be meant for a Traefik. */
 function checkEdgeIsOff({ view: { catalog }, hasQuorum }: Examination): Finding[] {
   if (hasQuorum === null || storedEdgeSettings(catalog).Enabled) return []
-  const sites = servicesOf(catalog).filter(({ labels }) => labels[routeLabel] !== undefined)
+  const sites = activeServicesOf(catalog).filter(({ labels }) => labels[routeLabel] !== undefined)
   if (sites.length === 0) return []
   const what = `the edge is off, so nothing serves the routes of ${listOf(namesOf(sites))}`
   return [{ ...finding(what, 'run `meshctl edge enable`'), topic: 'disabled-edge' }]

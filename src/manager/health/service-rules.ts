@@ -13,7 +13,7 @@ import { nodeById, nodesOf } from '#model/node.ts'
 import { hasProcess, taskRecordOf, type ClusterView } from '#model/observed.ts'
 import { isInPortRange, parsePortList } from '#model/formats/port-list.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
-import { serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
+import { activeServicesOf, serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
 import { isPortOpen, portsOfTask } from '#model/task-ports.ts'
 import {
   holdsSlot,
@@ -52,6 +52,12 @@ import {
 import { jobConditions } from './job-rules.ts'
 import { oomFindings, oomNotes } from './oom-rules.ts'
 import { unknownNode } from './reference-rules.ts'
+import {
+  awaitsRelease,
+  releaseFindings,
+  releaseNotes,
+  wasStartedByRelease,
+} from './release-rules.ts'
 import { heldCanary } from './traffic-control-rules.ts'
 
 /** What the rules for services read. */
@@ -87,11 +93,11 @@ const isLasting = ({ mode }: ServiceView): boolean =>
   mode.kind === 'replicated' || mode.kind === 'global'
 
 const lastingServices = ({ catalog }: ClusterView): ServiceView[] =>
-  servicesOf(catalog).filter(isLasting)
+  activeServicesOf(catalog).filter(isLasting)
 
 /**
- * Reports the services whose tasks fail or cannot be placed, as a notification would. A service
- * that is short of tasks for a moment is only a gap.
+ * Reports the releases that have paused or failed, and the services whose tasks fail or cannot be placed. A
+ * service that is short of tasks for a moment is only a gap.
  */
 export const servicesCheck: DoctorCheck = {
   name: 'services',
@@ -107,6 +113,7 @@ export const servicesCheck: DoctorCheck = {
     const unserved = new Set(unservedOf(examination).map(({ service }) => service))
     const failing = failingServices(examination).filter((it) => !unserved.has(it.subject))
     return [
+      ...releaseFindings(catalog),
       ...findUnfinishedMoves(examination),
       ...failing,
       ...oomFindings(examination),
@@ -114,7 +121,7 @@ export const servicesCheck: DoctorCheck = {
       ...findAmbiguousNames(catalog),
     ]
   },
-  notes: oomNotes,
+  notes: (examination) => [...releaseNotes(examination.view.catalog), ...oomNotes(examination)],
   gaps({ view }) {
     const names = lastingServices(view).flatMap((it) => (isConfirmed(view, it) ? [] : it.name))
     return gapOf('', names, 'not every task is known to run; see `meshctl service ps`')
@@ -160,7 +167,7 @@ export function failingServices(examination: Examination): Condition[] {
   })
 }
 
-/** Lists the conditions of each service and job. */
+/** Lists the conditions of each service and job, except those for which the alert about a release stands. */
 export function* serviceConditions(facts: ServiceFacts): Generator<Verdict[]> {
   const { view, nowMs, explanations } = facts
   const context = contextOf(
@@ -173,20 +180,30 @@ export function* serviceConditions(facts: ServiceFacts): Generator<Verdict[]> {
     const problems = problemsOfJob(view.catalog, service, nowMs)
     const tasks = slotTasksOf(view, service)
     if (problems !== null) {
-      yield jobConditions(service, problems, tasks)
+      const verdicts = jobConditions(service, problems, tasks)
+      const isOfRelease =
+        verdicts.length > 0 &&
+        service.mesh.schedule === null &&
+        wasStartedByRelease(view.catalog, service, service.body.JobStatus?.LastExecution)
+      yield isOfRelease ? verdicts.map(asUndecided) : verdicts
       continue
     }
     const causes = [failing(context, service, tasks), unplaced(context, service, tasks)]
     const isExplained = causes.some((it) => it !== null && isCondition(it))
+    const lacks = [...causes, notServing(context, service, tasks, isExplained)].filter(
+      (it) => it !== null,
+    )
+    const isOfRelease = lacks.some(isCondition) && awaitsRelease(view.catalog, service, nowMs)
     yield [
-      failedUpdate(service),
+      failedUpdate(view, service),
       heldCanary(view, service),
       lostContainer(context, service),
-      ...causes,
-      notServing(context, service, tasks, isExplained),
+      ...(isOfRelease ? lacks.map(asUndecided) : lacks),
     ].filter((it) => it !== null)
   }
 }
+
+const asUndecided = ({ kind, id }: Verdict): Verdict => undecided(kind, id)
 
 const contextOf = (
   view: ClusterView,
@@ -215,10 +232,14 @@ const isUp = ({ isRunnable, state }: TaskView): boolean => isRunnable && state =
  * Reports an update that has failed, and is paused or was rolled back. The alert is over when a
  * later update completes. A rollback on request is no problem.
  */
-function failedUpdate(service: ServiceView): Verdict | null {
+function failedUpdate({ catalog }: ClusterView, service: ServiceView): Verdict | null {
   const { id, name, updateStatus } = service
   const failure = failureOfUpdate(service)
   if (failure === null) return isUpdating(service) ? undecided('update-failed', id) : null
+  if (wasStartedByRelease(catalog, service, updateStatus?.StartedAt)) {
+    return undecided('update-failed', id)
+  }
+
   const { isPaused, cause } = failure
   const subject = updateStatus?.State === 'rollback_paused' ? 'rollback' : 'update'
   const summary = summarizeError(cause.Err ?? '')

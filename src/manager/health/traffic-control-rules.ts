@@ -7,7 +7,7 @@ import { formatGoDuration } from '#model/formats/units.ts'
 import { hasTrafficLabel } from '#model/labels/traffic-labels.ts'
 import { nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
+import { activeServicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { stepOf } from '#model/traffic/canary.ts'
 import {
@@ -41,9 +41,9 @@ export const trafficCheck: DoctorCheck = {
   name: 'traffic',
   needsManager: true,
   findings: ({ view, nowMs }) =>
-    servicesOf(view.catalog).flatMap((service) => trafficFindings(view, service, nowMs)),
+    activeServicesOf(view.catalog).flatMap((service) => trafficFindings(view, service, nowMs)),
   summary({ view }) {
-    const services = servicesOf(view.catalog)
+    const services = activeServicesOf(view.catalog)
     const count = services.filter(({ mesh }) => hasTrafficLabel(mesh.traffic)).length
     const uneven = listOf(findUnevenServices(view, services))
     const note =

@@ -7,7 +7,7 @@ import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
+import { activeServicesOf, servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { usesByName } from '#model/volumes/users.ts'
@@ -57,7 +57,9 @@ export const volumesCheck: DoctorCheck = {
         hint: it.Remedy,
       })),
     )
-    const crowded = servicesOf(view.catalog).flatMap((service) => membersOnOneNode(view, service))
+    const crowded = activeServicesOf(view.catalog).flatMap((service) =>
+      membersOnOneNode(view, service),
+    )
     const unkept = [...filesInImageVolumes(examination), ...volumesWithOtherOptions(view)]
     return [
       ...lostHomes,
@@ -95,7 +97,7 @@ export const volumesCheck: DoctorCheck = {
 
 /** Finds the services whose next task its node would refuse. A task that runs is left alone. */
 const volumesWithOtherOptions = (view: ClusterView): Finding[] =>
-  servicesOf(view.catalog)
+  activeServicesOf(view.catalog)
     .flatMap(({ body }) => findDataRisks(view, body.Spec))
     .map(({ text, remedy = '' }) => ({ severity: 'warning', nodes: [], what: text, hint: remedy }))
 

@@ -84,8 +84,10 @@ export interface ServiceSummary {
   readonly UpdateStatus: UpdateStatus | undefined
   /** Set if `UpdateStatus` is that of a rollback for which an operator has asked. */
   readonly IsManualRollback?: true
-  /** Whether `meshctl service stop` has stopped the service. */
+  /** Whether `meshctl service stop` or a release has stopped the service. */
   readonly IsStopped: boolean
+  /** Why a release has stopped it; see `Service.Inactive`. Only a release starts it again. */
+  readonly Inactive?: string
   /** The replicas that a stopped, replicated service gets when it starts. */
   readonly StoppedReplicas?: number
   /** The id of the newest task of each slot that the doctor calls failing, as in a crash loop. */

@@ -2,7 +2,7 @@
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { Finding } from './report.ts'
 import { listOf } from '../formats/words.ts'
-import { servicesOf, stackOfService, type ServiceView } from '../service.ts'
+import { activeServicesOf, servicesOf, stackOfService, type ServiceView } from '../service.ts'
 
 const maxFindings = 20
 /** Matches a host name without a dot: in a URL, before a port, or in a variable such as `DB_HOST`. */
@@ -31,7 +31,7 @@ export function findAmbiguousNames(catalog: CatalogReader): Finding[] {
   }
 
   const findings: Finding[] = []
-  for (const caller of services) {
+  for (const caller of activeServicesOf(catalog)) {
     const ownStack = stackOfService(caller)
     for (const host of hostsNamedBy(caller)) {
       const found = caller.template.overlayIds.flatMap((id) => holders.get(`${id} ${host}`) ?? [])

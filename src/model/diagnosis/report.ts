@@ -22,8 +22,8 @@ export interface Finding extends Problem {
   readonly topic?: FindingTopic
 }
 
-/** The edge while it is off, or a backup target by its name. */
-type FindingTopic = 'disabled-edge' | `backup-target/${string}`
+/** The edge while it is off, a backup target by its name, or the newest release of a stack. */
+type FindingTopic = 'disabled-edge' | `backup-target/${string}` | `release/${string}`
 
 /** A finding in a response. */
 export interface ApiFinding {

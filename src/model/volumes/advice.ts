@@ -102,7 +102,9 @@ export function adviseEmptyStart(view: ClusterView, volume: VolumeView): string 
   const steps = dumped.map((it) => `${restoreCommand(view, it)} --empty`)
   if (steps.length === 1) return steps.join('')
   // In between, a task would start with one volume emptied and the other not.
-  const services = [...new Set(users.map(({ service }) => service.name))].join(' ')
+  const active = users.filter(({ service }) => service.body.Inactive === undefined)
+  if (active.length === 0) return steps.join(', then ')
+  const services = [...new Set(active.map(({ service }) => service.name))].join(' ')
   return [`meshctl service stop ${services}`, ...steps, `meshctl service start ${services}`].join(
     ', then ',
   )

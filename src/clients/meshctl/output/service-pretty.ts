@@ -28,6 +28,7 @@ export function prettyService(service: ApiService, diagnostics: ServiceDiagnosti
     `Name:\t\t${Spec.Name}`,
     ...labelLines('Labels:', Spec.Labels),
     ...modeLines(service),
+    ...(service.Inactive === undefined ? [] : [`Stopped:\t${service.Inactive}`]),
     ...(service.JobStatus === undefined ? statusLines(service) : jobLines(service)),
     ...trafficLines(diagnostics.traffic ?? null),
     ...placementLines(service),

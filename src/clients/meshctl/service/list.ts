@@ -1,5 +1,6 @@
 // `service ls`.
 import type { PortConfig } from '#model/docker.ts'
+import { withCause } from '#model/formats/words.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { modeView } from '#model/service-mode.ts'
@@ -29,7 +30,7 @@ function rowOf(service: ApiService, hasFullId: boolean): ListingRow {
   const { Image } = Spec.TaskTemplate.ContainerSpec
   const maxReplicas = Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
   const summary = isStopped(Spec.Labels)
-    ? ' (stopped)'
+    ? ` (${withCause('stopped', service.Inactive)})`
     : jobSummary(service) + trafficSummary(service)
   const replicas = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${summary}`
   const fields = {

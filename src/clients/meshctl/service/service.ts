@@ -143,10 +143,15 @@ export async function restartServices(
 
   // A failure or Ctrl-C ends the command, so that no further service loses its tasks.
   for (const name of selected) {
-    await submitAndWait(session, name, flags, ({ ID, Version, Spec }) => {
+    await submitAndWait(session, name, flags, ({ ID, Version, Spec, Inactive }) => {
       if (isStopped(Spec.Labels)) {
-        const hint = `start it with \`meshctl service start ${name}\``
-        throw new CommandError(exitCodes.conflict, { what: `service ${name} is stopped`, hint })
+        const advice = Inactive
+          ? { why: Inactive, hint: 'deploy the stack with that service in its files' }
+          : { hint: `start it with \`meshctl service start ${name}\`` }
+        throw new CommandError(exitCodes.conflict, {
+          what: `service ${name} is stopped`,
+          ...advice,
+        })
       }
       return session.client.restartService(ID, Version.Index, Spec)
     })

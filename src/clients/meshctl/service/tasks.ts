@@ -49,6 +49,8 @@ export async function printTasksOf(
   const waitingIds = new Set(tasks.filter(isWaiting).map(({ ServiceID }) => ServiceID))
   for (const service of services) {
     const notes = trafficLines(await trafficOf(session, service))
+    const { Spec, Inactive } = service
+    if (Inactive !== undefined) notes.push(`${Spec.Name} is stopped: ${Inactive}`)
     if (waitingIds.has(service.ID)) {
       notes.push(...waitingLines(await client.call('GET /services/{}/explanation', service.ID)))
     }

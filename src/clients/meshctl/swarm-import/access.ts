@@ -34,7 +34,10 @@ export function swarmMoveOf(
   const running = there.services.filter((it) => markOf(it)?.phase !== 'moved').map(unmarked)
   return {
     inSwarm: running.map(specOf).filter(stays),
-    inCluster: here.services.map(specOf).filter(stays),
+    inCluster: here.services
+      .filter(({ Inactive }) => !Inactive)
+      .map(specOf)
+      .filter(stays),
     moving: {
       swarm: services.map(specOf),
       cluster: services.map((it) => specOf((isBack && it.counterpart) || it)),

@@ -263,7 +263,8 @@ function checkTraefikCount({ sides, services, role }: MoveFacts): Concern[] {
     role.kind === 'none'
       ? services.some(({ Spec }) => routedHostsOf(Spec, sides.here.edge).length > 0)
       : role.kind !== 'unaffected' && services.length > 0
-  if (length === 1 || !needsTraefik || sides.here.services.some(isTraefik)) return []
+  const hasTraefikHere = sides.here.services.some((it) => !it.Inactive && isTraefik(it))
+  if (length === 1 || !needsTraefik || hasTraefikHere) return []
   return [
     risk('traefik', 'count', `routes may fail, because the Swarm has ${length} Traefiks, not one`),
   ]

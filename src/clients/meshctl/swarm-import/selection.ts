@@ -75,7 +75,8 @@ export function selectMove(
     .map((it) => describeService(it, sides, traefik !== undefined))
   const movable = all.filter((it) => (isBack ? (it.phase ?? it.counterpart) : !hasMoved(it)))
   const services = movable.filter(({ Spec }) => stacks.has(stackOf(Spec)))
-  const origin = (isBack ? sides.here.services : movable).map(({ Spec }) => Spec)
+  const serving = sides.here.services.filter(({ Inactive }) => !Inactive)
+  const origin = (isBack ? serving : movable).map(({ Spec }) => Spec)
 
   const selected = { isBack, stacks, services, origin }
   return { ...selected, role: traefik ? roleOf(traefik, selected, sides) : { kind: 'none' } }

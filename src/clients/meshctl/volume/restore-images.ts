@@ -60,8 +60,9 @@ export async function withSavedImages(
     await restore()
     for (const image of changed) await setImage(session, image)
   } catch (error) {
-    const names = changed.map(({ Service }) => Service).join(' ')
-    const warning = `the images and the data may not match, so the services stay stopped; repeat this command, and then run \`meshctl service start ${names}\``
+    const names = services.flatMap(({ Spec, Inactive }) => (Inactive ? [] : Spec.Name)).join(' ')
+    const start = names && `, and then run \`meshctl service start ${names}\``
+    const warning = `the images and the data may not match, so the services stay stopped; repeat this command${start}`
     printWarnings(session, { Warnings: [warning] })
     throw error
   }

@@ -6,7 +6,7 @@ import { clusterOf } from '#model/cluster/cluster.ts'
 import { backupLabel, backupSettingsOf } from '#model/labels/backup-labels.ts'
 import { selectsMount } from '#model/labels/label-row.ts'
 import type { SkippedMount } from '#model/responses/backups.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
+import { activeServicesOf, servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { howToKeep, howToLabel } from '#model/volumes/mount-hints.ts'
@@ -32,7 +32,7 @@ export function skippedMountsOf(
     Reason: 'there is no backup target',
     Remedy: 'run `meshctl backup target add`',
   }
-  return servicesOf(catalog).flatMap((service) => [
+  return activeServicesOf(catalog).flatMap((service) => [
     ...wantedMountsOf(catalog, service).flatMap((mount) => {
       const cause = explainGap(catalog, service, mount) ?? (canBackUp ? null : noTarget)
       if (cause === null) return []

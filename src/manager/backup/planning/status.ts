@@ -20,7 +20,7 @@ import { backupTargetByName, backupTargetsOf } from '#model/backup/target.ts'
 import { backupSettingsOf, isBackupLabel } from '#model/labels/backup-labels.ts'
 import { nodeById } from '#model/node.ts'
 import type { BackupOverview, BackupReport } from '#model/responses/backups.ts'
-import { servicesOf, type ServiceView } from '#model/service.ts'
+import { activeServicesOf, type ServiceView } from '#model/service.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import { isOnSharedStorage, volumesNamed } from '#model/volumes/volume.ts'
 import { skippedMountsOf } from './gaps.ts'
@@ -73,7 +73,7 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
         it.class === 'kept' &&
         !volumesNamed(catalog, it.source).some(({ body }) => isOnSharedStorage(body)),
     )
-  const unserved = servicesOf(catalog)
+  const unserved = activeServicesOf(catalog)
     .filter(
       ({ labels }) => !backupSettingsOf(labels).isOff && Object.keys(labels).some(isBackupLabel),
     )

@@ -130,7 +130,7 @@ export const hasDump = ({ service }: VolumeUse): boolean => settingsOf(service.l
  * its service must be the only writer, and have no other mount with data.
  */
 function findReplacingDumper(users: readonly VolumeUse[]): VolumeUse | undefined {
-  const writers = users.filter(({ mount }) => mount.isWritable)
+  const writers = decidingUsers(users).filter(({ mount }) => mount.isWritable)
   const [first] = writers
   if (first === undefined || !hasDump(first) || first.mount.isExcluded) return undefined
   if (writers.some(({ service }) => service.id !== first.service.id)) return undefined
@@ -221,10 +221,12 @@ export function isExcludedVolume(catalog: CatalogReader, volume: VolumeView): bo
   )
 }
 
-/** The users whose labels count: those that write to the volume, or all if none does. */
+/** The users whose labels count: those that write to the volume, or all if none does. An inactive one comes last. */
 export function decidingUsers(users: readonly VolumeUse[]): readonly VolumeUse[] {
   const writers = users.filter(({ mount }) => mount.isWritable)
-  return writers.length > 0 ? writers : users
+  const deciding = writers.length > 0 ? writers : users
+  const active = deciding.filter(({ service }) => service.body.Inactive === undefined)
+  return active.length > 0 ? active : deciding
 }
 
 /**

@@ -1,8 +1,9 @@
-// The part of the first page that names the routes, services and calls with a problem.
+// The part of the first page that names the releases, routes, services and calls with a problem.
 import type { JSX } from 'preact'
 import { useEffect } from 'preact/hooks'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import { doctorReport, runDoctor } from '../doctor-report.ts'
+import { findingsOfReleases } from '../logic/finding-links.ts'
 import { bySeverity, isProblem } from '../logic/health.ts'
 import { mapHref, routeHref, serviceHref } from '../logic/location.ts'
 import { currentCalls } from '../logic/map/graph.ts'
@@ -31,7 +32,7 @@ function useDeadSites(isEdgeOff: boolean): ReportedFinding | undefined {
   return isEdgeOff ? finding : undefined
 }
 
-/** Lists the amber and red routes and services, and the refused calls, the worst first. Without any, it is absent. */
+/** Lists the stuck releases, the amber and red routes and services, and the refused calls, the worst first. Without any, it is absent. */
 export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Element | null {
   const deadSites = useDeadSites(routing.edge?.Enabled === false)
   const edge = (deadSites ? [deadSites] : []).map(({ Problem, Remedy }) => ({
@@ -43,6 +44,19 @@ export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Ele
       </>
     ),
     health: { tone: 'bad', text: 'Off' } as const,
+    cause: <WithCode text={Remedy} />,
+  }))
+
+  const stuck = findingsOfReleases(doctorReport.value.data?.Findings ?? [])
+  const releases = stuck.map(({ stack, Severity, Problem, Remedy }) => ({
+    key: `release/${stack}`,
+    link: (
+      <>
+        <a href="#/doctor">Stack {stack}</a>
+        <div class="note">{Problem}</div>
+      </>
+    ),
+    health: { tone: Severity === 'error' ? 'bad' : 'warn', text: 'Needs a decision' } as const,
     cause: <WithCode text={Remedy} />,
   }))
 
@@ -89,7 +103,7 @@ export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Ele
     return { key: ID, link: <a href={serviceHref(Name)}>{Name}</a>, health, cause }
   })
 
-  const rows = [...edge, ...routes, ...unhealthy, ...refusals].sort((a, b) =>
+  const rows = [...edge, ...releases, ...routes, ...unhealthy, ...refusals].sort((a, b) =>
     bySeverity(a.health, b.health),
   )
   if (rows.length === 0) return null

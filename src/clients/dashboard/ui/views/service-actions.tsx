@@ -30,11 +30,11 @@ const actions: Readonly<Record<ActionName, { title: string; text: string }>> = {
 
 /**
  * The buttons for what a service can do in its present state. A user with the role `reader` gets
- * none; the server enforces that too.
+ * none, and neither does an inactive service; the server enforces that too.
  */
 export function ServiceActions({ service }: { service: ServiceSummary }): JSX.Element | null {
   const [open, setOpen] = useState<ActionName | null>(null)
-  if ((caller.value?.Role ?? 'reader') === 'reader') return null
+  if ((caller.value?.Role ?? 'reader') === 'reader' || service.Inactive !== undefined) return null
   const button = (name: ActionName, isPossible = true): JSX.Element => (
     <button
       class="button"

@@ -50,6 +50,11 @@ function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
 
   return (
     <>
+      {service.Inactive !== undefined && (
+        <Notice tone="idle" title={`Stopped, because ${service.Inactive}.`}>
+          It has no route and no published port. It starts when a release of its stack names it.
+        </Notice>
+      )}
       <WhyFailing service={service} tasks={tasks} />
       <WhyRolledBack service={service} tasks={tasks} />
       <OutlierNotices outliers={statsByServiceId.value.get(service.ID)?.Outliers} />
