@@ -92,6 +92,7 @@ const needs = {
   'scale-scheduling': history,
   'scale-change': [],
   stack: engines,
+  release: engines,
   deploy: [...engines, 'curl', 'micromamba'],
   image: [...engines, ...registry],
   push: [...engines, ...registry, ...history],

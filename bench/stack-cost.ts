@@ -95,7 +95,7 @@ export async function* measureStackCost({
     name: `CPU time of a deploy that changes one of ${smallStack} services`,
     value: median(ratios),
     unit: '× Compose',
-    target: { atMost: 3 },
+    target: { atMost: 2.3 },
     spread: `${formatNumber(median(small))} against ${formatNumber(median(compose))} s; ${formatSpread(ratios)}`,
   }
   yield await compareOnce('the removal', 'remove', 2)

@@ -7,7 +7,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
 import type { ApiTask } from '#model/responses/objects.ts'
-import { DaemonCluster, runProgram, sleep, type ProgramOutput } from '#test/support/daemon.ts'
+import {
+  DaemonCluster,
+  runProgram,
+  sleep,
+  type Daemon,
+  type ProgramOutput,
+} from '#test/support/daemon.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { SwarmApi } from '#test/support/docker/swarm-api.ts'
 import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
@@ -30,10 +36,21 @@ interface Deployer {
   readonly run: (...args: string[]) => Promise<ProgramOutput>
 }
 
-export async function measureStack({ rounds }: { readonly rounds: number }): Promise<Result[]> {
-  await using scope = new AsyncDisposableStack()
+/** A Swarm and packaged daemons on the same engines. `engine` and `daemon` are their managers. */
+interface BothClusters {
+  readonly sandbox: Sandbox
+  readonly engines: readonly SwarmEngine[]
+  readonly engine: SwarmEngine
+  readonly daemon: Daemon
+}
+
+/** Starts both clusters on `count` engines. */
+export async function startBothClusters(
+  scope: AsyncDisposableStack,
+  count: number,
+): Promise<BothClusters> {
   const sandbox = scope.use(new Sandbox())
-  const engines = await startEngines(scope, sandbox.folder)
+  const engines = await startEngines(scope, sandbox.folder, count)
   const release = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshd-release-'))).path
   await buildRelease({ directory: release })
   const program = join(release, 'bin/meshd')
@@ -46,6 +63,12 @@ export async function measureStack({ rounds }: { readonly rounds: number }): Pro
   const [engine] = engines
   const [daemon] = cluster.daemons
   assert.ok(engine && daemon)
+  return { sandbox, engines, engine, daemon }
+}
+
+export async function measureStack({ rounds }: { readonly rounds: number }): Promise<Result[]> {
+  await using scope = new AsyncDisposableStack()
+  const { sandbox, engines, engine, daemon } = await startBothClusters(scope, 3)
   const deployers: readonly Deployer[] = [
     withDockerCli(engine.socket),
     withDockerCli(daemon.socketPath),
@@ -82,14 +105,22 @@ function compare(command: string, ours: readonly number[], theirs: readonly numb
   }
 }
 
-const withDockerCli = (socket: string): Deployer => ({
+/** Deploys with the docker CLI. */
+export const withDockerCli = (socket: string): Deployer => ({
   socket,
   run: (...args) => runProgram('docker', ['-H', `unix://${socket}`, ...args], { timeoutMs }),
 })
 
 /** Each host has a second address for Swarm, because both clusters use the same ports. */
-async function startEngines(scope: AsyncDisposableStack, dir: string): Promise<SwarmEngine[]> {
-  const addresses = [1, 2, 3].map((number) => [`${block}.${number}`, `${block}.${number + 10}`])
+async function startEngines(
+  scope: AsyncDisposableStack,
+  dir: string,
+  count: number,
+): Promise<SwarmEngine[]> {
+  const addresses = Array.from({ length: count }, (_, at) => [
+    `${block}.${at + 1}`,
+    `${block}.${at + 11}`,
+  ])
   const engines = scope.use(new Lan('stack', addresses)).hosts.map((host, at) => {
     const name = `n${at + 1}`
     const address = `${block}.${at + 11}`
