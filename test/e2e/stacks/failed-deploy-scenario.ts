@@ -80,7 +80,11 @@ export const failedDeployGoesBack: Scenario = {
     for (let attempt = 0; attempt < 2; attempt++) {
       const { code, output } = await site.deploy(damaging)
       const commands = output.match(/`meshctl [^`]*`/g)
-      assert.deepEqual([code, commands], [1, ['`meshctl stack rollback --data --to 1 released`']], output)
+      assert.deepEqual(
+        [code, commands],
+        [1, ['`meshctl stack rollback --data --to 4 released`']],
+        output,
+      )
     }
     assert.equal(await ok(n1, 'exec', 'released_worker', 'cat', '/data/rows'), 'damaged')
 

@@ -102,7 +102,7 @@ const example: Scenario = {
     // The Docker CLI has not recorded what depends on what.
     assert.match(
       await ok(n3, 'stack', 'deploy', ...ordered),
-      /^(?:update service notes_\w+\n {2}\+ depends_on\n){2}notes_[^]*stack notes converged/,
+      /^(?:update service notes_\w+\n {2}\+ depends_on\n){2}deploying release 1\nnotes_[^]*stack notes converged/,
     )
     for (const { ID, Spec, JobStatus } of await servicesOf(fixture, 'notes')) {
       const former = before.find((it) => it.ID === ID) ?? assert.fail(Spec.Name)

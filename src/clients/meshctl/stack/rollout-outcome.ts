@@ -57,7 +57,7 @@ export async function reportOutcome(
   if (release?.State === 'replaced' || release?.IsNewest === false) throw replacedError(release)
 
   // Its visitors wait for the answer.
-  const paused = release?.Services.find((it) => it.State === 'paused' && it.Obstacle !== undefined)
+  const paused = release === null ? undefined : findUndecided(release)
   if (paused === undefined)
     await printDisruptions(session, waitsOf(services.filter(isUpdated)), options)
   if (release === null || release.State === 'succeeded') {
@@ -93,6 +93,10 @@ export async function reportOutcome(
   const changesService = services.some((it) => it.part?.Action === 'update' && !isJobOf(it))
   throw release.State === 'went back' && changesService ? returnedError(failure, release) : failure
 }
+
+/** Finds the service that waits for a person's decision about its data. */
+const findUndecided = ({ Services }: ReleaseProgress): ServiceProgressReport | undefined =>
+  Services.find((it) => it.State === 'paused' && it.Obstacle !== undefined)
 
 /** Lists the waits that have a failure of their own, that of the release's cause first. */
 function failedWaitsOf(
@@ -145,8 +149,12 @@ const namesOf = (services: readonly WatchedService[]): string =>
 function describeStaying(release: ReleaseProgress, services: readonly WatchedService[]): string[] {
   const staying = services.filter((it) => isUpdated(it) && it.wait?.failure === null)
   if (staying.length === 0 || release.Rollback) return []
+  const fact = `the new version stays in ${namesOf(staying)}`
+
+  // The error about changed data has the one command.
+  if (findUndecided(release) !== undefined) return [fact]
   const command = rollbackCommand(release.Stack, { To: release.WayBack })
-  return [`warning: the new version stays in ${namesOf(staying)}; to undo that, run \`${command}\``]
+  return [`warning: ${fact}; to undo that, run \`${command}\``]
 }
 
 /** Words what has become of the services that have not failed, and names those whose turn has not come. */
