@@ -109,8 +109,8 @@ export async function withFindings(
 ): Promise<HealedState> {
   const { out } = await operator.output('doctor --format json')
   const findings = (JSON.parse(out) as DoctorReport).Findings.map((it) => ({
-    // A backup that has failed is rightly an error, although no client sees it.
-    isError: it.Severity === 'error' && it.Check !== 'backups',
+    // A backup or a release that has failed is rightly an error, although no client sees it.
+    isError: it.Severity === 'error' && it.Check !== 'backups' && !it.Topic?.startsWith('release/'),
     text: `${it.Check}: ${it.Problem}`,
   }))
   return { ...state, findings }
