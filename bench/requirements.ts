@@ -93,6 +93,7 @@ const needs = {
   'scale-change': [],
   stack: engines,
   release: engines,
+  'release-memory': [],
   deploy: [...engines, 'curl', 'micromamba'],
   image: [...engines, ...registry],
   push: [...engines, ...registry, ...history],

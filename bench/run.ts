@@ -30,6 +30,7 @@ import { measureScheduling } from './scale/scheduling.ts'
 import { measureSites } from './sites/measure-sites.ts'
 import { measureStack } from './stack.ts'
 import { measureRelease } from './release.ts'
+import { measureReleaseMemory } from './release-memory.ts'
 import { measureTap } from './tap.ts'
 import { measureCrowdSec } from './traffic/measure-crowdsec.ts'
 import { measureIngressFootprint } from './traffic/measure-ingress-footprint.ts'
@@ -80,6 +81,7 @@ const benchmarks: Readonly<Record<BenchName, (options: BenchOptions) => ReturnTy
   'scale-change': measureChangeCost,
   stack: (options) => measureStack({ rounds: 5, ...options }),
   release: (options) => measureRelease({ rounds: 3, ...options }),
+  'release-memory': async () => measureReleaseMemory(),
   deploy: (options) => measureDeploy({ rounds: 7, ...options }),
   image: (options) => measureImage({ rounds: 5, megabytes: 200, ...options }),
   push: (options) => measurePush({ rounds: 5, megabytes: 200, ...options }),
