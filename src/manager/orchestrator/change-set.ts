@@ -394,9 +394,11 @@ export class ChangeSet {
     let length = 0
     for (const change of this.#allChanges()) {
       if (change === null) continue
+      // A service with two large specs exceeds the limit alone, and always comes after its release.
+      const hasRoom = length <= maxPassLength / 3
       length += JSON.stringify(change).length
       this.#isTruncated =
-        changes.length === maxChangesPerPass || (length > maxPassLength && changes.length > 0)
+        changes.length === maxChangesPerPass || (length > maxPassLength && !hasRoom)
       if (this.#isTruncated) break
       changes.push(change)
     }
