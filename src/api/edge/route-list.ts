@@ -18,7 +18,7 @@ import { findNameWarnings, isNamedByUrl } from '#model/edge/name-warnings.ts'
 import { httpEntryPoint, trustedRangesOf } from '#model/edge/settings.ts'
 import { isTraefikLabel } from '#model/edge/read/traefik/labels.ts'
 import { refusedHostsOf } from '#model/certificates/strict-hosts.ts'
-import { plannedEdgeOf, servedEdgeOf } from '#model/cluster/edge-containers.ts'
+import { plannedEdgeOf, servedEdgeOf, type PlannedBeside } from '#model/cluster/edge-containers.ts'
 import { selectedNodes } from '#model/cluster/edge-nodes.ts'
 import { declaresRoutes, edgeServiceOf, edgeSettingsOf } from '#model/cluster/edge.ts'
 import { findNetworkProblem } from '#model/cluster/edge-network.ts'
@@ -297,7 +297,11 @@ export const shorten = (text: string): string =>
   text.length <= maxProblemLength ? text : `${text.slice(0, maxProblemLength)}…`
 
 /** Returns the warnings about the routes of a service that is about to be stored. */
-export function routeWarnings(view: ClusterView, service: ServiceView): ApiWarning[] {
+export function routeWarnings(
+  view: ClusterView,
+  service: ServiceView,
+  beside: PlannedBeside = { written: [], pruned: [] },
+): ApiWarning[] {
   const { catalog } = view
   const settings = edgeSettingsOf(catalog)
   if (settings === null) {
@@ -314,9 +318,12 @@ export function routeWarnings(view: ClusterView, service: ServiceView): ApiWarni
   const isNamed = before !== null && isNamedByUrl(before, edgeServiceOf(service))
   if (!hasRoutes && !isNamed && !settings.ExposedByDefault) return findContainerLabels(service)
 
-  const compiled = plannedEdgeOf(view, settings, service)
+  // Another service of its release may end a problem, as by defining a middleware.
+  const compiled = plannedEdgeOf(view, settings, service, { pruned: beside.pruned })
+  const whole =
+    beside.written.length > 1 ? plannedEdgeOf(view, settings, service, beside) : compiled
   return boundWarnings([
-    ...problemsOf(compiled, service.id),
+    ...problemsOf(whole, service.id),
     ...findNetworkProblem(catalog, service),
     ...findContainerLabels(service),
     ...(before === null ? [] : effectsOnOtherStacks(before, compiled, edgeServiceOf(service))),

@@ -6,7 +6,7 @@ import { namespaceLabel } from '#model/docker.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { DeployRequest, RequestedService, StoredRelease } from '#model/responses/releases.ts'
 import { dataById } from '#model/secrets/data-object.ts'
-import { serviceByName, servicesInStack, type ServiceView } from '#model/service.ts'
+import { portView, serviceByName, servicesInStack, type ServiceView } from '#model/service.ts'
 import { renderWarnings, type ApiWarning } from '#model/warnings.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, badRequest, conflict } from '../server/api-error.ts'
@@ -58,7 +58,7 @@ export async function checkDeploy(
   request: Omit<DeployContext, 'changed'>,
   { Services, Pruned, Staged }: SubmittedDeploy,
 ): Promise<CheckedServices> {
-  const { view, stack } = request
+  const { context, view, stack } = request
   for (const { Kind, ID } of Staged) {
     const owner = dataById(view.catalog, Kind, ID)?.body.Spec.Labels?.[namespaceLabel]
     if (owner !== stack) throw outdatedPlan(`the ${Kind} ${ID} is not part of stack ${stack}`)
@@ -69,7 +69,7 @@ export async function checkDeploy(
   const deploy = { ...request, changed: new Set(members.map(({ id }) => id)) }
 
   const services: RequestedService[] = []
-  const warnings: StoredRelease['Services'][number][] = []
+  const specs: CheckedSpec[] = []
   const touches = new Map<string, Change>()
   for (const { Spec: submitted, RegistryAuth = '', ...service } of Services) {
     const old = findMember(deploy, service.Name)
@@ -82,14 +82,38 @@ export async function checkDeploy(
 
     const checked = await checkSpec(deploy, service.Name, { old, submitted, header: RegistryAuth })
     services.push(checked ? { ...service, Spec: checked.view.body.Spec } : service)
-    if (checked?.warnings.length)
-      warnings.push({ Name: service.Name, ...renderWarnings(checked.warnings) })
+    if (checked) specs.push(checked)
     for (const it of checked?.changes ?? []) if (it.kind === 'update') touches.set(it.object.id, it)
 
     // A large stack must not hold up the daemon.
     await setImmediate()
   }
+  checkSharedPorts(specs.map((it) => it.view))
+
+  const beside = { written: specs.map((it) => it.view), pruned: Pruned }
+  const warnings: StoredRelease['Services'][number][] = []
+  for (const { view: service, warnings: ofCheck } of specs) {
+    const all = [
+      ...ofCheck,
+      ...writeWarnings(context, view, service, { isPreviewed: true, beside }),
+    ]
+    if (all.length > 0) warnings.push({ Name: service.name, ...renderWarnings(all) })
+    await setImmediate()
+  }
   return { services, warnings, changes: [...touches.values()] }
+}
+
+/** @throws ApiError 409 if two services of a release publish the same port of the routing mesh. */
+function checkSharedPorts(services: readonly ServiceView[]): void {
+  const holders = new Map<string, string>()
+  for (const { name, body } of services) {
+    for (const port of (body.Spec.EndpointSpec?.Ports ?? []).map(portView)) {
+      if (port.publishMode !== 'ingress' || !port.publishedPort) continue
+      const key = `${port.publishedPort}/${port.protocol}`
+      const holder = holders.getOrInsert(key, name)
+      if (holder !== name) throw conflict(`port ${key} is published by both ${holder} and ${name}`)
+    }
+  }
 }
 
 const outdatedPlan = (why: string): ApiError =>
@@ -164,7 +188,6 @@ async function checkSpec(
     ...decoded.warnings,
     ...resolved.warnings,
     ...withAuth.warnings,
-    ...writeWarnings(context, view, service, { isPreviewed: true }),
     ...attached.warnings,
   ]
   return {

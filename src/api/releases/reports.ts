@@ -142,18 +142,30 @@ function progressOfServices(catalog: CatalogReader, release: Release): ServicePr
     ),
   )
 
+  const entries = new Map(release.Services.map((it) => [it.Name, it]))
+  const dependenciesOf = (name: string): string[] =>
+    readReleased(catalog, entries.get(name)?.Own)?.Dependencies.map(({ service }) => service) ?? []
+
+  // A service also waits for the changed services behind an unchanged one.
+  const awaitedBy = (name: string): string[] => {
+    const direct = dependenciesOf(name)
+    const reached = new Set(direct)
+    for (const each of reached) {
+      for (const next of entries.get(each)?.Action ? [] : dependenciesOf(each)) reached.add(next)
+    }
+    const changed = reached.intersection(open)
+    return [...(changed.size > 0 ? changed : new Set(direct))]
+  }
+
   return parts.map(({ entry, State, Obstacle }) => {
     const { Name, Action, Own, Before } = entry
     const isPending = hasTurn(entry) && State === undefined
-    const { Dependencies = [] } = (isPending && readReleased(catalog, Own)) || {}
-    const names = new Set(Dependencies.map(({ service }) => service))
-    const changed = names.intersection(open)
     return {
       Name,
       ...(Action && { Action }),
       ...(State && { State }),
       ...(Obstacle !== undefined && { Obstacle }),
-      Awaited: [...(changed.size > 0 ? changed : names)],
+      Awaited: isPending ? awaitedBy(Name) : [],
       ...(Before === undefined && { IsNew: true }),
       ...(Own !== undefined && { IsOwn: true }),
     }

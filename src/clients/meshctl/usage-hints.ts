@@ -10,7 +10,6 @@ const meantCommands = new Map<string, string | string[]>([
   ['service exec', 'exec SERVICE'],
   ['service restore', 'volume restore VOLUME'],
   ['stack backup', 'backup run STACK'],
-  ['stack history', ['stack ps STACK', 'image ls', 'stack rollback --dry-run STACK']],
   ['stack restart', 'service restart STACK'],
   ['stack restore', 'volume restore STACK'],
   ['stack update', 'stack deploy'],

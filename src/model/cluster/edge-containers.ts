@@ -111,6 +111,13 @@ export function servedEdgeOf(view: ClusterView): CompiledEdge | null {
   return base && withContainers(view, base)
 }
 
+/** What a release changes beside one service. */
+export interface PlannedBeside {
+  readonly written: readonly ServiceView[]
+  /** The names of the services that it removes. */
+  readonly pruned: readonly string[]
+}
+
 /**
  * Returns what the edge would serve with these settings, and with a service that is not stored yet. A
  * repeated call gets the same result without a compilation.
@@ -119,10 +126,10 @@ export function plannedEdgeOf(
   view: ClusterView,
   settings: EdgeSettings,
   changed?: ServiceView,
+  { written = [], pruned = [] }: Partial<PlannedBeside> = {},
 ): CompiledEdge {
-  const services = servicesOf(view.catalog).map((it) =>
-    it.id === changed?.id ? changed : servingOf(it),
-  )
-  if (changed && !services.includes(changed)) services.push(changed)
+  const staying = servicesOf(view.catalog).filter(({ name }) => !pruned.includes(name))
+  const all = [...staying.map((it) => servingOf(it)), ...written, ...(changed ? [changed] : [])]
+  const services = [...new Map(all.map((it) => [it.id, it])).values()]
   return withContainers(view, compileServices(settings, services, networkNamesOf(view.catalog)))
 }

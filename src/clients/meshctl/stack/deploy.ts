@@ -80,10 +80,9 @@ export async function deployStack(
     mounts: loaded.mounts,
   }
   const stored = await submitDeploy(session, planned, submission)
-  const isDetached = flags.isOn('detach') === true
-  await using _routeWarnings = printStoredWarnings(session, stack, stored, isDetached)
+  printStoredWarnings(session, stack, stored)
   if (stored.Number !== null && !wait.isQuiet) io.out(`deploying release ${stored.Number}\n`)
-  if (isDetached) return
+  if (flags.isOn('detach') === true) return
 
   const names = stack.services.map(({ spec }) => spec.Name)
   const rollout = { stack: stack.name, number: stored.Number, names, isRollback: false }

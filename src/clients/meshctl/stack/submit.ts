@@ -17,7 +17,7 @@ import {
 } from '../../compose/stack/plan.ts'
 import type { Stack } from '../../compose/stack/stack.ts'
 import { Diagnostics } from '../../compose/syntax/diagnostics.ts'
-import type { Session } from '../session/session.ts'
+import { printWarnings, type Session } from '../session/session.ts'
 import { createMissingFolders, uploadCopies } from './project-mounts.ts'
 import { restorePointRisk } from './restore-point-lines.ts'
 import type { loadStack } from './stack-files.ts'
@@ -100,16 +100,17 @@ async function stageData(
 
 /** Gives the unchanged services today's credentials. Those expire, and deploying again is the usual way to renew them. */
 async function renewCredentials(
-  { client }: Session,
+  session: Session,
   steps: readonly ServiceStep[],
   registryAuths: PlannedDeploy['registryAuths'],
 ): Promise<void> {
   for (const { id, spec, action } of steps) {
     const registryAuth = registryAuths.get(spec.Name) ?? null
     if (action !== 'keep' || registryAuth === null) continue
-    await retryOutOfSequence(() =>
-      client.call('POST /services/{}/registry-auth', id, { registryAuth }),
+    const result = await retryOutOfSequence(() =>
+      session.client.call('POST /services/{}/registry-auth', id, { registryAuth }),
     )
+    printWarnings(session, result)
   }
 }
 
