@@ -28,7 +28,7 @@ export interface ApiServer extends AsyncDisposable {
   readonly blobs: ClusterBlobs
   readonly events: EventLog
   readonly socketPath: string
-  call(method: string, path: string, body?: unknown): Promise<ApiReply>
+  readonly call: (method: string, path: string, body?: unknown) => Promise<ApiReply>
 }
 
 /** A complete response. */

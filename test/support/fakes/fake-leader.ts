@@ -11,7 +11,7 @@ import {
 } from '#manager/orchestrator/releases/advance.ts'
 import { isTaskDirty } from '#manager/orchestrator/task-dirty.ts'
 import { isUpdating } from '#manager/orchestrator/update-progress.ts'
-import { advanceUpdate, failUpdate } from '#manager/orchestrator/update.ts'
+import { advanceUpdate, failUpdate, startUpdate } from '#manager/orchestrator/update.ts'
 
 /** What becomes of the services of a release. */
 interface Outcomes {
@@ -19,6 +19,8 @@ interface Outcomes {
   readonly pendingServices: ReadonlyMap<string, string>
   /** The images whose updates and runs fail. */
   readonly failingImages: ReadonlySet<string>
+  /** If it is false, a test arranges the tasks and the status of each update. */
+  readonly runsUpdates: boolean
 }
 
 /** Takes the next step of each release. It deletes outdated tasks, and leaves the new ones to its caller. */
@@ -27,7 +29,7 @@ export function passOverReleases(changeSet: ChangeSet, outcomes: Outcomes): void
   includeDeploys(changeSet)
   takeBackReleases(changeSet)
 
-  for (const service of changeSet.services()) {
+  for (const service of outcomes.runsUpdates ? changeSet.services() : []) {
     if (service.body.Deploy !== undefined) rollOut(changeSet, service, outcomes)
   }
 
@@ -54,6 +56,8 @@ function rollOut(changeSet: ChangeSet, service: ServiceView, outcomes: Outcomes)
 
   const outdated = changeSet.tasksOf(service.id).filter((it) => isTaskDirty(it, service, undefined))
   for (const task of outdated) changeSet.deleteTask(task)
-  if (outdated.length === 0 && !isPending && isUpdating(service))
-    advanceUpdate(changeSet, service, [])
+
+  if (!isUpdating(service)) {
+    if (outdated.length > 0) startUpdate(changeSet, service)
+  } else if (outdated.length === 0 && !isPending) advanceUpdate(changeSet, service, [])
 }

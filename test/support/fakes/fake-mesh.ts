@@ -75,6 +75,8 @@ export class FakeMesh {
   readonly pendingServices = new Map<string, string>()
   /** The images whose updates and runs fail in a release. */
   readonly failingImages = new Set<string>()
+  /** If it is false, a test arranges the tasks and the status of each update of a release. */
+  runsUpdates = true
   /** While it is false, releases stay where they are. */
   isLeading = true
   /** How far the leader's clock is ahead, so that the deadlines of releases pass. */
@@ -294,7 +296,7 @@ export class FakeMesh {
       if (changes.length === 0) return
       const result = this.apply(changes)
       assert.equal(result.kind, 'applied', JSON.stringify(result))
-      this.#reconcile()
+      if (this.runsUpdates || changeSet.hasNewSpecs) this.#reconcile()
     }
   }
 
@@ -345,7 +347,7 @@ export class FakeMesh {
       NodeID: this.nodeIds[at % this.nodeIds.length] ?? this.self,
       ...(Addresses.length > 0 && { Addresses }),
       Status: { Timestamp, State: 'running', Message: 'started' },
-      ...(service.body.Deploy && { RunningAt: provenAt }),
+      ...(service.body.Deploy && this.runsUpdates && { RunningAt: provenAt }),
       DesiredState: 'running',
       Generation: 1,
     }

@@ -165,22 +165,12 @@ test('a file with a new network gets one error, which names the service', async 
   assert.match(err, /a releaser cannot change Networks.shop_back of service shop_web/)
 })
 
-test('a deploy mark cannot skip numbers, so the next deploy can be rolled back', async () => {
+test('a releaser cannot set the number of a release, so the next deploy can be rolled back', async () => {
   await using cluster = await start()
-  const { run, deploy, passes, isRefused, service } = cluster
-  const mark = (name: string, number: string) => () =>
-    run(`service update --detach --label-add ${deployLabel}=${number} ${name}`)
-
-  // The number of another stack does not count, and the number of another own service does.
-  await cluster.asAdmin(() => passes(mark('shop_admin_web', '7')))
-  for (const number of ['3', '9'.repeat(15)]) {
-    await isRefused(
-      mark('shop_web', number),
-      /cannot raise the label .* of service shop_web above 2/,
-    )
-  }
-  await passes(mark('shop_worker', '2'))
-  await passes(mark('shop_web', '3'))
+  const { run, deploy, passes, service } = cluster
+  const label = `${deployLabel}=${'9'.repeat(15)}`
+  await passes(() => run(`service update --detach --label-add ${label} shop_web`))
+  assert.equal(service('shop_web').labels[deployLabel], '1')
 
   await passes(() => deploy(shop, { VERSION: '2' }))
   await passes(() => run('stack rollback --detach shop'))
@@ -218,6 +208,9 @@ test("no list has a neighbour's marker, and its objects look like missing object
     assert.doesNotMatch(text, /marker|shop_admin/, path)
     assert.match((await asAdmin(() => api.call('GET', `/${path}`))).text, /marker/, path)
   }
+  const { text: releases } = await api.call('GET', '/mesh/releases')
+  assert.deepEqual(releases.match(/shop\w*/g), ['shop'])
+  assert.match((await asAdmin(() => api.call('GET', '/mesh/releases'))).text, /shop_admin/)
   const { text: delta } = await api.call('GET', `/mesh/routes?since=${Token}`)
   assert.match(delta, /shop_web/, "another caller's token gets the whole list")
   assert.doesNotMatch(delta, /marker/)
@@ -238,16 +231,27 @@ test("no list has a neighbour's marker, and its objects look like missing object
     'GET /networks/{}?verbose=1': ['shop_admin_default'],
     'GET /distribution/{}/json': ['marker:1'],
     'POST /mesh/images/{}/ports': ['marker:1'],
-    'GET /mesh/stacks/{}/ticket': ['shop_admin'],
+    'GET /mesh/releases/{}': ['shop_admin'],
+    'POST /mesh/releases/{}': ['shop_admin'],
+    'GET /mesh/releases/{}/ticket': ['shop_admin'],
+    'GET /mesh/releases/{}/progress?number=1': ['shop_admin'],
+    'GET /mesh/releases/{}/rollback?to=1': ['shop_admin'],
+    'POST /mesh/releases/{}/rollback': ['shop_admin'],
     'POST /services/{}/registry-auth': services,
     'GET /mesh/restore-points/{}': ['shop_admin', id],
     [`POST /services/{}/update?version=${version}`]: services,
     'POST /secrets/{}/update?version=1': ['shop_admin_key'],
   }
   const claimed = { Name: name, Labels: { [namespaceLabel]: 'shop' } }
+  const bodies: Readonly<Record<string, object>> = {
+    '/mesh/releases/{}': { Ticket: 1, Digest: '', Services: [], Pruned: [name], Staged: [] },
+    '/mesh/releases/{}/rollback': { To: 1, Newest: 1 },
+  }
   for (const [request, hidden] of Object.entries(references)) {
     const [method = '', path = ''] = request.split(' ')
-    const spec = path.startsWith('/services') ? { ...body.Spec, ...claimed } : claimed
+    const spec = path.startsWith('/services')
+      ? { ...body.Spec, ...claimed }
+      : (bodies[path] ?? claimed)
     const answerTo = async (reference: string): Promise<string> => {
       const reply = await api.call(
         method,
@@ -365,10 +369,14 @@ test("neither a rollback nor a failing update undoes a deployer's change", async
   const changed = shop.replace('    secrets:', '    user: nobody\n    secrets:')
   await asAdmin(() => passes(() => deploy(changed, { VERSION: '2' })))
 
-  await isRefused(
-    () => run('stack rollback --detach shop'),
-    /cannot change User of service shop_web/,
-  )
+  for (const flags of ['', '--to 1 ', '--dry-run ']) {
+    await isRefused(
+      () => run(`stack rollback --detach ${flags}shop`),
+      /cannot roll back shop_web[^]*would change User/,
+    )
+  }
+  const posted = await cluster.api.call('POST', '/mesh/releases/shop/rollback', { Newest: 2 })
+  assert.equal(posted.status, 403)
   const { id, version, body } = service('shop_web')
   const path = `/services/${id}/update?version=${version}&rollback=previous`
   assert.equal((await cluster.api.call('POST', path, {})).status, 403)
@@ -393,18 +401,30 @@ test("neither a rollback nor a failing update undoes a deployer's change", async
   }
 })
 
-test("a releaser cannot join a deployer's deploy, whose other services its failure would roll back", async () => {
+test("a releaser cannot replace a deployer's release, whose change its failure would undo", async () => {
   await using cluster = await start()
-  const { asAdmin, deploy, passes, service } = cluster
-  await asAdmin(() => passes(() => deploy(shop, { VERSION: '2' })))
-  const { id, version, body } = service('shop_web')
-  const ID = body.Deploy?.ID.split(' ').at(-1) ?? assert.fail()
+  const { mesh, asAdmin, deploy, isRefused } = cluster
+  const changed = shop.replace('    secrets:', '    user: nobody\n    secrets:')
+  mesh.pendingServices.set('shop_worker', 'no suitable node')
+  await asAdmin(async () => assert.equal((await deploy(changed, { VERSION: '2' })).code, 0))
+  await isRefused(() => deploy(changed, { VERSION: '3' }), /would undo its change of User/)
+})
 
-  const terms = encodeURIComponent(JSON.stringify({ ID, Size: 1 }))
-  const path = `/services/${id}/update?version=${version}&deploy=${terms}`
-  assert.equal((await cluster.api.call('POST', path, body.Spec)).status, 200)
-  assert.equal(service('shop_web').body.Deploy?.ID, `shop releaser ${ID}`)
-  assert.equal(body.Deploy?.ID, `shop deployer ${ID}`)
+test('a releaser removes no service, neither by a request nor by a rollback', async () => {
+  await using cluster = await start()
+  const { api, mesh, asAdmin, run, deploy, passes, isRefused } = cluster
+  const { index } = mesh.view().catalog
+  const ticket = (await api.call('GET', '/mesh/releases/shop/ticket')).json as object
+  const body = { ...ticket, Digest: '', Services: [], Pruned: ['shop_worker'], Staged: [] }
+  const { status, text } = await api.call('POST', '/mesh/releases/shop', body)
+  assert.deepEqual([status, mesh.view().catalog.index], [403, index])
+  assert.match(text, /cannot stop or remove service shop_worker/)
+
+  const more = shop.replace('services:', 'services:\n  cache: { image: "shop:1" }')
+  await asAdmin(() => passes(() => deploy(more)))
+  await isRefused(() => run('stack rollback --detach shop'), /stop or remove service shop_cache/)
+  await asAdmin(() => passes(() => deploy(shop, {}, '--prune shop')))
+  await isRefused(() => run('stack rollback --detach shop'), /cannot create service shop_cache/)
 })
 
 test('a service with the Docker socket stays as it is, and does not block its stack', async () => {

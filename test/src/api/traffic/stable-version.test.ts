@@ -222,6 +222,7 @@ test('service promote returns once a step without a time has begun', async () =>
 test("a stack deploy that times out names its canary's step", async () => {
   await using api = await startApi()
   const cluster = new ApiCluster(api)
+  api.mesh.isLeading = false
   api.mesh.propose = (changes) => {
     const result = api.mesh.apply(changes)
     cluster.read()

@@ -10,8 +10,6 @@ import type { ApiService, ApiTask } from '#model/responses/objects.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import { convergenceOf } from '#clients/meshctl/rollout/convergence.ts'
 import { describeLastState } from '#clients/meshctl/stack/service-state.ts'
-import { deleteChange } from '#model/catalog-object.ts'
-import { tasksOfService } from '#model/task.ts'
 import type { Service } from '#model/docker.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { normalizeImage } from '#model/formats/image-reference.ts'
@@ -182,6 +180,12 @@ test('an unchanged service keeps its rollback target, also when its credentials 
   }
 })
 
+/** Lets the leader's deadline for a pending service pass after the first poll. */
+const pastDeadline = ({ mesh }: ApiServer): FakeIoOptions => ({
+  hasVirtualTime: true,
+  onSleep: () => void (mesh.leaderAheadMs = 61_000),
+})
+
 test('a service that is not placed times out, and holds back only those that need it healthy', async () => {
   await using server = await startApi()
   server.mesh.pendingServices.set('s_db', 'no suitable node')
@@ -190,15 +194,15 @@ test('a service that is not placed times out, and holds back only those that nee
   app: {image: i, depends_on: {db: {condition: service_healthy}}}
   optional: {image: i, depends_on: {db: {condition: service_healthy, required: false}}}
   started: {image: i, depends_on: [db]}`
-  const { code, err } = await deploy(server, file, [], { speedup: 100 })
+  const { code, err } = await deploy(server, file, [], pastDeadline(server))
   assert.equal(code, 6)
   assert.match(
     err,
-    /s_app was not created[^]*s_db did not converge within 60 s\nwhy: 0\/1 running: no suitable node/,
+    /s_app was not started[^]*s_db did not converge.*\nwhy: 0\/1 running: no suitable node/,
   )
   assert.deepEqual(
     servicesOf(server)
-      .map(({ Spec }) => Spec.Name)
+      .flatMap(({ Spec, Inactive }) => (Inactive ? [] : Spec.Name))
       .sort(),
     ['s_db', 's_optional', 's_started'],
   )
@@ -207,48 +211,30 @@ test('a service that is not placed times out, and holds back only those that nee
 const appWithDatabase = (image: string): string =>
   `services: {db: {image: ${image}}, web: {image: ${image}, depends_on: [db]}}`
 
-/** Replaces the tasks that have an outdated image, because the fake cluster runs no updates. */
-function replaceTasks({ mesh }: ApiServer): void {
-  const { catalog } = mesh.view()
-  for (const { id, body } of listObjects(catalog, 'service')) {
-    const { Image } = body.Spec.TaskTemplate.ContainerSpec
-    const taskId = `${body.Spec.Name}${Image}`.replaceAll(/[_:]/g, '').padEnd(25, '0')
-    const outdated = tasksOfService(catalog, id).filter((task) => task.id !== taskId)
-    if (outdated.length === 0) continue
-    mesh.putTask(taskId, id)
-    mesh.apply(outdated.map((task) => deleteChange('task', task.id, null)))
-  }
-}
-
 test('a service waits for an updated dependency to settle, but for a new dependency only to start', async () => {
   await using server = await startApi()
-  const countPollsBeforeWeb = async (image: string): Promise<number> => {
-    let polls = 0
-    const onSleep = (): void => {
-      const images = servicesOf(server).map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.Image)
-      if (images.filter((it) => it === image).length === 1) polls++
-      replaceTasks(server)
-    }
-    const options = { onSleep, hasVirtualTime: true }
-    const { code, err } = await deploy(server, appWithDatabase(image), ['--timeout=20s'], options)
-    assert.equal(code, 0, err)
-    assert.doesNotMatch(err, /stack rollback/)
-    return polls
+  const { mesh } = server
+  const imagesAfter = async (image: string): Promise<string[]> => {
+    assert.equal((await deploy(server, appWithDatabase(image), ['-d'])).code, 0)
+    const serving = servicesOf(server).filter(({ Inactive }) => Inactive === undefined)
+    return serving.map(({ Spec }) => `${Spec.Name} ${Spec.TaskTemplate.ContainerSpec.Image}`).sort()
   }
 
-  assert.equal(await countPollsBeforeWeb('i:1'), 1)
-  assert.ok((await countPollsBeforeWeb('i:2')) > 5)
+  // The tasks run, but not yet for `monitor`.
+  mesh.runsUpdates = false
+  assert.deepEqual(await imagesAfter('i:1'), ['s_db i:1', 's_web i:1'])
+  mesh.leaderAheadMs = 10_000
+  assert.deepEqual(await imagesAfter('i:2'), ['s_db i:2', 's_web i:1'])
+  mesh.runsUpdates = true
+  assert.deepEqual(await imagesAfter('i:2'), ['s_db i:2', 's_web i:2'])
 })
 
 test('a failed deploy names the services that keep the new version', async () => {
   await using server = await startApi()
   await deploy(server, appWithDatabase('i:1'), ['-d'])
   server.mesh.pendingServices.set('s_web', 'no suitable node')
-  const { err } = await deploy(server, appWithDatabase('i:2'), ['--timeout=8s'], {
-    onSleep: () => replaceTasks(server),
-    hasVirtualTime: true,
-  })
-  assert.match(err, /the new version stays in s_db; .*`meshctl stack rollback s`/)
+  const { err } = await deploy(server, appWithDatabase('i:2'), [], pastDeadline(server))
+  assert.match(err, /the new version stays in s_db; .*`meshctl stack rollback --to 1 s`/)
 })
 
 const config = (input: string, ...flags: string[]) =>
@@ -421,7 +407,7 @@ test('a service waits for a changed dependency of its unchanged dependency', asy
   worker: {image: "i:$V", depends_on: {api: {condition: service_healthy}}}`
   assert.equal((await deploy(server, file, ['-d'], { env: { V: '1' } })).code, 0)
   server.mesh.pendingServices.set('s_db', 'no suitable node')
-  const { err } = await deploy(server, file, [], { env: { V: '2' }, speedup: 100 })
+  const { err } = await deploy(server, file, [], { env: { V: '2' }, ...pastDeadline(server) })
   assert.match(err, /s_worker was not updated, because it depends on s_db/)
 })
 
@@ -574,8 +560,7 @@ test('a deploy names its context if there are several', async (t) => {
   assert.deepEqual(notes, ['', 'using context live\n'])
 })
 
-test('a guessed command for a history or a one-off command gets a hint', async () => {
-  assert.match((await meshctl('/absent', ['stack', 'history', 's'])).err, /`meshctl image ls`/)
+test('a guessed command for a one-off command gets a hint', async () => {
   assert.match(
     (await meshctl('/absent', ['service', 'run', 'job', 'sh'])).err,
     /meshctl run SERVICE/,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { toJson } from '#model/catalog-object.ts'
-import { servicesOf, serviceView } from '#model/service.ts'
+import { servicesOf } from '#model/service.ts'
 import { tasksOf } from '#model/task.ts'
 import type { Disruption } from '#model/traffic/disruption.ts'
 import { startApi } from '#test/support/api-server.ts'
@@ -44,22 +44,10 @@ async function update(
   const server = await startApi({ recentDisruptions }, { nodes: ['n1'] })
   t.after(() => server[Symbol.asyncDispose]())
 
-  // The fake cluster neither replaces a task nor completes an update by itself.
-  const onSleep = (): void => {
-    const { catalog } = server.mesh.view()
-    const [object] = catalog.list('service')
-    const service = object && serviceView(object)
-    const task = tasksOf(catalog).find(({ spec }) => spec.image !== service?.template.image)
-    if (object === undefined || service === undefined || task === undefined) return
-    server.mesh.putTask(task.id, service.id)
-    const UpdateStatus = { State: 'completed', StartedAt: task.body.Status.Timestamp, Message: '' }
-    const body = toJson({ ...service.body, UpdateStatus })
-    server.mesh.apply([{ kind: 'update', object: { ...object, body }, ifVersion: null }])
-  }
   const deploy = (image: string) => {
     const input = JSON.stringify({ services: { web: { image } } })
     const args = 'stack deploy --timeout 20s --resolve-image never -c - s'.split(' ')
-    return meshctl(server.socketPath, args, { hasVirtualTime: true, input, onSleep })
+    return meshctl(server.socketPath, args, { hasVirtualTime: true, input })
   }
   await deploy('i:1')
   const { code, out, err } = await deploy('i:2')

@@ -92,8 +92,8 @@ test('a poll asks about at most one pending service, and about each only once', 
   const { out } = await deploy([], { onSleep })
   assert.equal(out.match(/tasks are waiting for a node/g)?.length, pending.length)
 
-  // The first poll also has the requests of the plan and the submissions.
-  const reads = 'GET /services,GET /tasks,GET /tasks'
+  // The first poll also has the requests of the plan and the release.
+  const reads = 'GET /mesh/releases/{}/progress,GET /services,GET /tasks,GET /tasks'
   const byRequests = Map.groupBy(polls.slice(1), String)
   assert.deepEqual([...byRequests.keys()], [reads, `${reads},${explanation}`])
   assert.equal(byRequests.get(`${reads},${explanation}`)?.length, pending.length)
@@ -121,7 +121,11 @@ test('while one service is busy, the unchanged ones are read only at the start a
   mesh.pendingServices.set('s_db', 'no suitable node')
   const listing = t.mock.method(MeshClient.prototype, 'services')
   const input = JSON.stringify({ services: { ...idle, db: unplaceable } })
-  assert.equal((await deploy(['--timeout=60s'], { input })).code, 6)
+  let polls = 0
+  const onSleep = (): void => {
+    if (++polls === 100) mesh.leaderAheadMs = 61_000
+  }
+  assert.equal((await deploy(['--timeout=60s'], { input, onSleep })).code, 6)
   const sizes = await Promise.all(listing.mock.calls.map(async (it) => (await it.result)?.length))
   assert.deepEqual([sizes.at(-2), sizes.at(-1)], [1, 4])
   assert.ok(sizes.filter((size) => size === 1).length > 0.8 * sizes.length, sizes.join())

@@ -1,4 +1,4 @@
-// What a deploy reports when its version fails or is replaced. The tests act as the leader and the agents.
+// What a deploy reports when its version fails or is replaced. The tests act as the updater and the agents.
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { SeededRandom } from '#mesh/base/random.ts'
@@ -41,6 +41,8 @@ async function start(t: TestContext, burst = 1) {
   })
   t.after(() => server[Symbol.asyncDispose]())
   const { mesh, socketPath } = server
+  // A task that runs has proved itself at once.
+  Object.assign(mesh, { runsUpdates: false, leaderAheadMs: 10_000 })
   await meshctl(socketPath, ['edge', 'enable'])
 
   const service = () => serviceByName(mesh.view().catalog, 's_web') ?? assert.fail()
@@ -59,7 +61,9 @@ async function start(t: TestContext, burst = 1) {
       { labels = site, volumes, flags = [], steps = [] }: DeployOptions = {},
     ) => {
       const input = JSON.stringify({ services: { web: { image, volumes, deploy: { labels } } } })
+      let polls = 0
       const onSleep = (): void => {
+        assert.ok(++polls < 200, 'the deploy ends')
         steps.shift()?.()
         reportListening(mesh, [80])
       }
@@ -82,7 +86,7 @@ async function start(t: TestContext, burst = 1) {
       const request = { id, catalog: mesh.view().catalog, random: new SeededRandom(1) }
       const result = rollBack(body, {
         ...request,
-        status: statusOf('rollback_completed'),
+        status: { ...statusOf('rollback_completed'), Cause: { Reason: 'as a task failed' } },
         isManual: false,
       })
       store(result.kind === 'rolled-back' ? result.body : assert.fail())
@@ -132,12 +136,15 @@ test('a task that exits beside the old task gets stop-first as advice', async (t
 })
 
 test('a deploy warns if the old version fails with the same status as the new version', async (t) => {
-  const { deploy, mesh, service } = await start(t)
+  const { deploy, deleteTasks, mesh, service } = await start(t)
   const deployWith = (image: string, NewStatus: number, OldStatus: number) => {
     const ProbeRequests = [
       { TargetPort: 80, Host: 'a.test', Path: '/', Baselines: [{ NewStatus, OldStatus }] },
     ]
-    const steps = [() => mesh.putTask(image.padEnd(25, '0'), service().id, { ProbeRequests })]
+    const steps = [
+      deleteTasks,
+      () => mesh.putTask(image.padEnd(25, '0'), service().id, { ProbeRequests }),
+    ]
     return deploy(image, { steps })
   }
   await deploy('good')
@@ -281,7 +288,7 @@ test('a repeated deploy fails if the update of the first attempt is rolled back'
   await deploy('good')
   await deploy('bad', { flags: ['--detach'] })
   const { code, out } = await deploy('bad', { steps: [undo] })
-  assert.match(out, /^no changes/)
+  assert.match(out, /^no changes\ndeploying release 2\n/)
   assert.equal(code, 7)
 })
 
@@ -298,12 +305,16 @@ test('a site that is left down gets the two settings as advice, unless it writes
 })
 
 test('a deploy whose version a later deploy replaces does not succeed', async (t) => {
-  const { mesh, service, deploy } = await start(t)
+  const { deploy } = await start(t)
   await deploy('good')
-  const { id, body } = service()
-  const { code, err } = await deploy('bad', { steps: [() => mesh.putService(id, body.Spec)] })
+  const stored = Promise.withResolvers<void>()
+  const earlier = deploy('bad', { steps: [stored.resolve] })
+  await stored.promise
+  await deploy('later', { flags: ['--detach'] })
+
+  const { code, err } = await earlier
   assert.equal(code, 1)
-  assert.match(err, /replaced by a later deploy/)
+  assert.match(err, /release 2 of stack s was replaced by a later deploy/)
 })
 
 test('two first deploys at once share their network and their service', async (t) => {
