@@ -2,7 +2,7 @@
 import type { CatalogIndex, CatalogReader } from '#mesh/catalog/types.ts'
 import { typedBody } from './catalog-object.ts'
 import type { DeployState, Service, ServiceDeploy } from './docker.ts'
-import { serviceView, type ServiceView } from './service.ts'
+import { servicesInStack, serviceView, type ServiceView } from './service.ts'
 
 /** A service whose turn in a release has come. */
 export type DeployMember = ServiceView & { readonly body: { readonly Deploy: ServiceDeploy } }
@@ -20,6 +20,10 @@ const servicesByDeploy = deployIndex(({ Deploy }) => Deploy?.ID)
 /** Lists the services of the deploy with this id. */
 export const membersOfDeploy = (catalog: CatalogReader, id: string): DeployMember[] =>
   catalog.lookup(servicesByDeploy, id).map(serviceView).filter(isDeployMember)
+
+/** Lists the services of a stack that are a part of any of its releases. */
+export const membersInStack = (catalog: CatalogReader, stack: string): DeployMember[] =>
+  servicesInStack(catalog, stack).filter(isDeployMember)
 
 const failureStates: readonly DeployState[] = ['failing', 'failed', 'paused']
 

@@ -11,6 +11,8 @@ import { compiledEdgeOf, usedPortsByService } from '#model/cluster/edge.ts'
 import { jsonEqual } from '#model/json-equal.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
+import { releaseById, releaseKind } from '#model/releases/release.ts'
+import { membersInStack } from '#model/service-deploy.ts'
 import { serviceByName } from '#model/service.ts'
 import { tasksByNode, tasksByService, type TaskView } from '#model/task.ts'
 import { trafficKind } from '#model/traffic/state.ts'
@@ -165,6 +167,10 @@ export class DirtyTracker {
       events.add('volumes')
     } else if (kind === trafficKind) {
       this.queue.add(id)
+    } else if (kind === releaseKind) {
+      // A person's write can end a release, which its services then leave.
+      const stack = releaseById(catalog, id)?.Stack ?? ''
+      for (const member of membersInStack(catalog, stack)) this.queue.add(member.id)
     } else if (kind === 'volume') {
       const volume = volumeById(catalog, id)
       if (volume !== undefined) this.#addUsersOf(catalog, volumesNamed(catalog, volume.name))

@@ -16,6 +16,7 @@ import {
   hasFailedDeploy,
   isBeingChecked,
   isDeployMember,
+  membersInStack,
   type DeployMember,
 } from '#model/service-deploy.ts'
 import { serviceByName, servicesInStack, stackOfService } from '#model/service.ts'
@@ -48,7 +49,7 @@ export function includeReleases(changeSet: ChangeSet): void {
       ({ Action }) => Action !== undefined || release.State === 'going back',
     )
     const own = entries.flatMap(({ Name }) => serviceByName(catalog, Name) ?? [])
-    return [...own, ...otherUsersOf(catalog, release)]
+    return [...own, ...membersInStack(catalog, release.Stack), ...otherUsersOf(catalog, release)]
   })
   const ids = new Set(services.map(({ id }) => id))
   changeSet.include([...ids].filter((id) => !changeSet.includes(id)))
