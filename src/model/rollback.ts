@@ -30,7 +30,7 @@ export interface RollbackRequest {
   readonly isManual: boolean
   /** The current spec has never worked, so a manual rollback drops it too. */
   readonly isUnproven?: boolean
-  /** The spec to return to in place of the previous one, as a release knows it. A job then does not run. */
+  /** The spec to return to in place of the previous one, as a release knows it, stopped or not. A job then does not run. */
   readonly target?: ServiceSpec
   /** Finds the id of the object that holds a claim, if the catalog alone does not tell. */
   readonly holderOf?: (claim: string) => string | undefined
@@ -45,9 +45,8 @@ export interface RollbackRequest {
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
   const { PreviousSpec: _a, UpdateStatus: _b, Amendment: _c, Stable, Deploy, ...rest } = service
   const [previous, PreviousSpec] = specsAfterRollback(service, request)
-  const target = request.target ?? previous
-  if (target === undefined) return refused('there is no previous spec')
-  const spec = withStopped(target, isStopped(service.Spec.Labels))
+  const spec = request.target ?? (previous && withStopped(previous, isStopped(service.Spec.Labels)))
+  if (spec === undefined) return refused('there is no previous spec')
   const { id, catalog, random, status, freedPorts = [] } = request
   const obstacle = findRollbackObstacle(catalog, spec)
   if (obstacle !== null) return refused(obstacle)

@@ -100,10 +100,16 @@ export function formerSpecOf(
 ): ServiceSpec | undefined {
   const release = releaseById(catalog, body.Deploy?.ID ?? '')
   const entry = release?.Services.find(({ Name }) => Name === Spec.Name)
-  if (release === undefined || entry === undefined) return rollbackSpecOf({ Spec, ...body })
+  const former =
+    release && entry
+      ? readCarried(catalog, release, entry, 'Before')?.Spec
+      : rollbackSpecOf({ Spec, ...body })
+  if (former === undefined) return undefined
 
-  const before = readCarried(catalog, release, entry, 'Before')
-  return before && withTodaysCredentials(before.Spec, [Spec])
+  // Only an unfinished release learns of a stop or a start by hand.
+  const knowsOfStop = release !== undefined && entry !== undefined && isUnfinished(release)
+  const spec = knowsOfStop ? former : withStopped(former, isStopped(Spec.Labels))
+  return withTodaysCredentials(spec, [Spec])
 }
 
 /**
