@@ -1,6 +1,7 @@
 // The catalog changes of the API's handlers, for fixtures that have no server. They come from the
 // handlers' own functions, so they have the API's defaults, and throw its errors.
 import { draftNetwork, parseNetworkRequest } from '#api/networks/network-draft.ts'
+import { draftMove } from '#api/secrets/rotate.ts'
 import { decode } from '#api/server/decode.ts'
 import { findService } from '#api/server/lookup.ts'
 import { checkReferences } from '#api/services/references.ts'
@@ -62,6 +63,13 @@ export function rollBackService(state: HandlerState, id: string): Change[] {
 /** Returns the changes of `POST /services/{id}/update?restart=true`. */
 export function restartService(state: HandlerState, id: string): Change[] {
   return storeService(state, id, draftRestart(findService(state.view, id), draftContextOf(state)))
+}
+
+/** Returns the changes with which `POST /mesh/secrets/put` gives one service the current version. */
+export function moveToCurrentSecret(state: HandlerState, id: string, name: string): Change[] {
+  const old = findService(state.view, id)
+  const draft = draftMove(old, { kind: 'secret', name }, draftContextOf(state))
+  return draft === null ? [] : storeService(state, id, draft)
 }
 
 /** Returns a spec as a release stores it, after the checks of a create or an update. */

@@ -1,6 +1,7 @@
 // The extension behind `meshctl secret rotate` and `meshctl stack deploy`.
 import * as z from 'zod'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { Service } from '#model/docker.ts'
@@ -24,11 +25,11 @@ import { releaserScopeOf } from '../server/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { decodeBody } from '../server/decode.ts'
 import type { Caller } from '../server/deps.ts'
-import { asStored, findService } from '../server/lookup.ts'
+import { asStored, findService, type Stored } from '../server/lookup.ts'
 import { sendJson } from '../server/request-context.ts'
 import { closingSignal } from '../server/streaming.ts'
 import { checkReleaserDraft } from '../services/releaser-update.ts'
-import { draftUpdate } from '../services/service-draft.ts'
+import { draftUpdate, type DraftContext, type ServiceDraft } from '../services/service-draft.ts'
 import { writeService } from '../services/services.ts'
 import { decodeDataSpec, draftVersion, relabel, type DataDraft } from './data-draft.ts'
 import type { DataHandler } from './data-objects.ts'
@@ -72,7 +73,7 @@ export const putData: DataHandler<`POST /mesh/${DataKind}s/put`> = async (
     context,
     async (view) => {
       checkReleaserPut(context, view, { caller, kind, spec })
-      const plan = planPut(context, view.catalog, spec, { kind, isStaged })
+      const plan = planPut(context.deps.random, view.catalog, spec, { kind, isStaged })
       if (isDryRun || plan.changes.length === 0) return plan
 
       await replicateCopy(context, spec, closingSignal(request.req, request.res))
@@ -152,8 +153,9 @@ const isOnTrial = (service: ServiceView): boolean => servingOf(service) !== serv
 const beginsCanary = (service: ServiceView): boolean =>
   service.mesh.traffic.canary !== null && hasReplicas(service.mode) && !isOnTrial(service)
 
-function planPut(
-  context: ApiContext,
+/** Decides which version a name gets for a spec, and builds the changes that store it. */
+export function planPut(
+  random: Random,
   catalog: CatalogReader,
   spec: DataSpec,
   { kind, isStaged }: { readonly kind: DataKind; readonly isStaged: boolean },
@@ -183,7 +185,7 @@ function planPut(
     const draft = draftVersion(spec, {
       kind,
       catalog,
-      random: context.deps.random,
+      random,
       current,
       isStaged,
     })
@@ -221,15 +223,26 @@ function moveService(
     const stored = view.catalog.get('service', id)
     if (stored === undefined) return
     const old = asStored('service', stored)
-    const spec = withCurrentVersion(old.body.Spec, view.catalog, data)
-    if (jsonEqual(spec, old.body.Spec)) return
-    const updated = draftUpdate(old, spec, { view, deps: context.deps })
-    const JobStatus = old.body.JobStatus && jobStatusAfterRotation(spec, old.body.JobStatus)
-    const body = toJson({ ...(updated.body as object), ...(JobStatus && { JobStatus }) })
-    const draft = { ...updated, body }
+    const draft = draftMove(old, data, { view, deps: context.deps })
+    if (draft === null) return
     if (releaserScopeOf(view.catalog, caller) !== null) checkReleaserDraft(old, draft)
     await writeService(context, view, { id, draft, ifVersion: old.version })
   })
+}
+
+/** Builds a service with the current version of a name. Returns null if it has that already. */
+export function draftMove(
+  old: Stored<Service>,
+  data: NamedData,
+  context: DraftContext,
+): ServiceDraft | null {
+  const spec = withCurrentVersion(old.body.Spec, context.view.catalog, data)
+  if (jsonEqual(spec, old.body.Spec)) return null
+
+  const updated = draftUpdate(old, spec, context)
+  const JobStatus = old.body.JobStatus && jobStatusAfterRotation(spec, old.body.JobStatus)
+  const body = toJson({ ...(updated.body as object), ...(JobStatus && { JobStatus }) })
+  return { ...updated, body }
 }
 
 interface NamedData {

@@ -75,7 +75,8 @@ export interface ServiceDraft {
 export const viewOfDraft = (id: string, draft: ServiceDraft): ServiceView =>
   serviceView({ kind: 'service', id, ...draft, version: 0, createdAtMs: 0, updatedAtMs: 0 })
 
-interface DraftContext {
+/** The state in which a spec is checked. */
+export interface DraftContext {
   readonly view: ClusterView
   readonly deps: Pick<ApiDeps, 'random' | 'hostCommands'> & { readonly clock: Pick<Clock, 'nowMs'> }
   /** For a dry run: ports of other services that will be free by the time of the write. */

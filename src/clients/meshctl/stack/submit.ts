@@ -114,9 +114,18 @@ async function renewCredentials(
   }
 }
 
-function requestOf(
+/** What a request notes about the project's mounts. */
+type MountNotes = Pick<Submission['mounts'], 'nodes' | 'folders'>
+
+/** Builds the request for a plan whose secrets and configs are stored. */
+export function requestOf(
   { stack, state, plan, registryAuths }: PlannedDeploy,
-  { ticket, prunes, acceptedRisks, mounts }: Submission,
+  {
+    ticket,
+    prunes,
+    acceptedRisks,
+    mounts,
+  }: Omit<Submission, 'mounts'> & { readonly mounts: MountNotes },
 ): DeployRequest {
   const versions = new Map(
     state.services.map(({ Spec, SpecVersion }) => [Spec.Name, SpecVersion.Index]),
