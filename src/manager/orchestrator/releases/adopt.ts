@@ -26,7 +26,8 @@ import type { ChangeSet } from '../change-set.ts'
 
 /** Makes a release for each stack in the scope that has a spec with a later number than its releases. */
 export function adoptStacks(changeSet: ChangeSet): void {
-  for (const service of changeSet.services()) {
+  // A large release creates its services before it is stored itself.
+  for (const service of changeSet.services().filter(({ body }) => body.Inactive === undefined)) {
     const number = releaseNumberOf(service.body.Spec)
     const stack = number > 0 && !service.body.OneOff ? stackOfService(service) : undefined
     if (stack === undefined || number <= (changeSet.newestReleaseOf(stack)?.Number ?? 0)) continue
@@ -46,7 +47,7 @@ function adopt(changeSet: ChangeSet, Stack: string): void {
   const Number = Math.max(...services.map(({ body }) => releaseNumberOf(body.Spec)))
   const written = services.filter(({ body }) => releaseNumberOf(body.Spec) === Number)
   const members = written.filter(isDeployMember)
-  const { State, Cause } = stateOf(members)
+  const { State, Cause } = stateOf(members, written.length)
 
   const id = releaseIdOf({ Stack, Number })
   const serving = services.filter((it) => !wasLeftOut(it) && it.body.Inactive === undefined)
@@ -92,8 +93,15 @@ function adopt(changeSet: ChangeSet, Stack: string): void {
 const wasLeftOut = ({ body: { Deploy }, mesh }: ServiceView): boolean =>
   Deploy?.IsNew === true && Deploy.State === 'returned' && mesh.isStopped
 
-/** Derives where a deploy is from its services. */
-function stateOf(members: readonly DeployMember[]): { State: ReleaseState; Cause?: ReleaseCause } {
+/**
+ * Derives where a deploy is from its services.
+ *
+ * @param writtenCount - Also counts those that have left the deploy by a change by hand.
+ */
+function stateOf(
+  members: readonly DeployMember[],
+  writtenCount: number,
+): { State: ReleaseState; Cause?: ReleaseCause } {
   const deploys = members.map(({ body }) => body.Deploy)
   const findIn = (...states: DeployState[]) =>
     members.find((it) => states.includes(it.body.Deploy.State))
@@ -110,10 +118,13 @@ function stateOf(members: readonly DeployMember[]): { State: ReleaseState; Cause
   }
 
   // The number of services that the deploy was to write.
-  const lacksServices = deploys.some((it) => 'Size' in it && Number(it.Size) > members.length)
-  if (!findIn('updating')) return { State: 'succeeded' }
-  if (!lacksServices) return { State: 'deploying' }
-  return { State: 'failed', Cause: { Code: 'ended', Reason: 'its deploy was interrupted' } }
+  const lacksServices = deploys.some((it) => 'Size' in it && Number(it.Size) > writtenCount)
+  if (!lacksServices) return { State: findIn('updating') ? 'deploying' : 'succeeded' }
+
+  // Its updates go on, and may go back. But no service may start without the job that it waits for.
+  const goesOn = findIn('updating') && deploys.every((it) => it.StartsAfter === undefined)
+  const Cause = { Code: 'ended', Reason: 'its deploy was interrupted' } as const
+  return { State: goesOn ? 'deploying' : 'failed', Cause }
 }
 
 /** Builds the entry of a service. Before the deploy it had its previous spec, unless it was changed since. */
@@ -131,8 +142,9 @@ function entryOf(
       Dependencies: dependenciesOf(Spec, body, serving),
     })
     const object = newObject(releaseSpecKind, specId, { Stack, Json })
-    if (!changeSet.catalog.get(releaseSpecKind, specId))
+    if (!changeSet.catalog.get(releaseSpecKind, specId)) {
       changeSet.addChange({ kind: 'create', object })
+    }
     return specId
   }
 

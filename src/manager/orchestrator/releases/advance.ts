@@ -79,8 +79,9 @@ export function advanceReleases(changeSet: ChangeSet): void {
   }
 
   adoptStacks(changeSet)
-  for (const service of changeSet.services().filter(isDeployMember))
+  for (const service of changeSet.services().filter(isDeployMember)) {
     leaveRelease(changeSet, service)
+  }
 }
 
 /** Fails a release for what has happened beside its turns. */
@@ -107,8 +108,9 @@ const isReturningData = ({ release, point }: ReleasePass): boolean =>
 function causeOf(service: DeployMember): ReleaseCause {
   const { name: Service } = service
   if (service.body.Deploy.State === 'overdue') return timeoutOf(Service)
-  if (isUnscheduledJob(service))
+  if (isUnscheduledJob(service)) {
     return { Code: 'job', Reason: `job ${Service} has failed`, Service }
+  }
   return { Code: 'update', Reason: `${Service} has failed`, Service }
 }
 
@@ -129,9 +131,9 @@ function fail(pass: ReleasePass, Cause: ReleaseCause): void {
   const { FollowsSwarm: _swarm, ...whole } = pass.release
   // Without its restore point, no deploy may start its code.
   const goesBack = goesBackOnFailure(Cause.Code === 'restore-point' ? whole : pass.release)
-  if (goesBack && Cause.Code !== 'timeout')
+  if (goesBack && Cause.Code !== 'timeout') {
     pass.update({ ...pass.release, State: 'going back', Cause })
-  else pass.end(whole.Rollback ? 'paused' : 'failed', Cause)
+  } else pass.end(whole.Rollback ? 'paused' : 'failed', Cause)
 }
 
 /** Takes the turns that have come, and ends the release once nothing moves. */
@@ -143,8 +145,9 @@ function deploy(pass: ReleasePass): void {
     if (pass.member(entry.Name) || followsOther(pass, entry)) continue
     const state = checkTurn(pass, entry)
     isMoving ||= state === 'waiting' || state === 'met'
-    if (state !== 'met' || awaitsFirstCopy(pass, entry) || awaitsEarlierWork(pass, entry.Name))
+    if (state !== 'met' || awaitsFirstCopy(pass, entry) || awaitsEarlierWork(pass, entry.Name)) {
       continue
+    }
 
     const refusal = takeTurn(pass, entry)
     if (refusal !== null) return fail(pass, causeOfRefusal(refusal))
@@ -162,6 +165,7 @@ function deploy(pass: ReleasePass): void {
   const blocked = pending?.Name ?? unfinished[0]?.name
   if (failed !== undefined) fail(pass, causeOf(failed))
   else if (blocked !== undefined) fail(pass, timeoutOf(findFailedDependency(pass) ?? blocked))
+  else if (pass.release.Cause?.Code === 'ended') pass.end('failed', pass.release.Cause)
   else pass.end('succeeded', undefined)
 }
 
