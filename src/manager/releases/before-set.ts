@@ -7,6 +7,7 @@ import {
   readReleased,
   type ReleasedService,
   type ServiceSet,
+  type SetName,
 } from '#model/releases/release-spec.ts'
 import { isUnfinished, releasesOf, type Release } from '#model/releases/release.ts'
 import { rollbackSpecOf, servicesInStack, withStopped, type ServiceView } from '#model/service.ts'
@@ -23,6 +24,12 @@ export function presentDependenciesOf(
   return readReleased(catalog, id)?.Dependencies ?? []
 }
 
+/** Names the last set of an unfinished release that was whole. The specs of a rollback must not return without their data. */
+function wholeSetOf({ Rollback, Cause, Step }: Release): SetName {
+  const hasGivenUp = Cause?.Code === 'restore-point' && Step === 0
+  return Rollback && !hasGivenUp ? 'Own' : 'Before'
+}
+
 /**
  * Returns each serving service's last spec that worked, or else its present one. A release that replaces an
  * unfinished one takes the last set that was whole.
@@ -37,7 +44,7 @@ export function beforeSetOf(catalog: CatalogReader, stack: string, nowMs: number
     const { name, body } = service
     const entry = entries.get(name)
     if (newest && entry && !entry.ByHand?.IsKept) {
-      return readCarried(catalog, newest, entry, newest.Rollback ? 'Own' : 'Before')
+      return readCarried(catalog, newest, entry, wholeSetOf(newest))
     }
     if (body.Inactive !== undefined) return undefined
 
