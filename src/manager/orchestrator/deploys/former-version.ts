@@ -100,7 +100,7 @@ export function advanceCheck(changeSet: ChangeSet, service: DeployMember): void 
   if ('obstacle' in reference) return keep(changeSet, service, reference.obstacle)
   if (precedesNewCode(reference.point)) return goBack(changeSet, service)
 
-  const unknown = `meshd cannot tell whether ${listOf(Data)} has changed`
+  const unknown = describeUnknown(Data)
   if (Digest === null || hasWaited(changeSet, service, maxCheckMs)) {
     return keep(changeSet, service, unknown)
   }
@@ -118,6 +118,38 @@ export function advanceCheck(changeSet: ChangeSet, service: DeployMember): void 
   else if (!Comparison.IsFinal) stopWriters(changeSet, service)
   else if (!awaitsWorkers(changeSet, service, reference.point)) goBack(changeSet, service)
 }
+
+/**
+ * Compares the data of a replaced service while its successors still serve, so that these do not stop in vain.
+ *
+ * @returns Why it could not start again, null if it may, or undefined until the homes have answered.
+ */
+export function findObstacleEarly(
+  changeSet: ChangeSet,
+  service: DeployMember,
+): string | null | undefined {
+  const { Deploy } = service.body
+  const { Comparison, Digest, Data } = Deploy
+  if (Data === undefined || Digest === undefined) return null
+  const reference = findReference(changeSet, service)
+  if ('obstacle' in reference) return reference.obstacle
+  if (precedesNewCode(reference.point)) return null
+  if (Digest === null) return describeUnknown(Data)
+
+  if (Comparison === undefined) {
+    const asked = newComparison(changeSet, reference)
+    withDeploy(changeSet, service, { ...Deploy, Comparison: asked, SinceMs: changeSet.nowMs })
+    return undefined
+  }
+
+  const digest = digestOf(changeSet, service, reference.point)
+  if (digest === undefined && !hasWaited(changeSet, service, maxCheckMs)) return undefined
+  if (digest === Digest) return null
+  return typeof digest === 'string' ? describeChange(Data) : describeUnknown(Data)
+}
+
+const describeUnknown = (data: readonly string[]): string =>
+  `meshd cannot tell whether ${listOf(data)} has changed`
 
 const describeChange = (data: readonly string[]): string =>
   `${data.length === 1 ? data[0] : 'its data'} has changed since its former version stopped`

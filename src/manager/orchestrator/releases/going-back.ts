@@ -6,7 +6,7 @@ import { awaitsReturn, isBeingChecked, type DeployMember } from '#model/service-
 import type { ServiceView } from '#model/service.ts'
 import { specChanges } from '#model/spec-changes.ts'
 import { mayRun } from '#model/task.ts'
-import { mayReturn } from '../deploys/former-version.ts'
+import { findObstacleEarly, mayReturn } from '../deploys/former-version.ts'
 import {
   beginCheck,
   cancelRun,
@@ -18,8 +18,11 @@ import {
 import { isOverdue, isUp } from '../deploys/readiness.ts'
 import { deactivate, writeSpec } from '../specs/write-spec.ts'
 import type { ReleasePass } from './release-pass.ts'
+import { sharesPlace } from './take-turn.ts'
 
 const isIn = (state: DeployState) => (service: DeployMember) => service.body.Deploy.State === state
+
+const isReplaced = ({ body }: DeployMember): boolean => body.Deploy.IsReplaced === true
 
 /**
  * Takes the next step for each service, once those that have failed have gone back. Beside a paused service
@@ -30,9 +33,11 @@ export function goBack(pass: ReleasePass): void {
   for (const entry of pass.release.Services) takeOverChange(pass, entry)
 
   const cause = causeOfReturn(pass.release)
-  const isReplaced = ({ body }: DeployMember): boolean => body.Deploy.IsReplaced === true
+  const undecided = pass.members
+    .filter((it) => isReplaced(it) && hasYetToReturn(it))
+    .flatMap((it) => judgeSuccessors(pass, it))
   for (const service of pass.members.filter((it) => !isReplaced(it) && hasYetToReturn(it))) {
-    returnService(pass, service, cause)
+    if (!undecided.includes(service.name)) returnService(pass, service, cause)
   }
 
   // A replaced service needs its port and its route again.
@@ -42,6 +47,34 @@ export function goBack(pass: ReleasePass): void {
   for (const service of pass.members.filter((it) => isReplaced(it) && hasYetToReturn(it))) {
     bringBack(pass, service, cause)
   }
+}
+
+const isAtWork = ({ body: { Deploy } }: DeployMember): boolean =>
+  Deploy.StartsAfter === undefined && awaitsReturn(Deploy)
+
+/**
+ * Lets the services stay that work in the place of a replaced one, if that could not start on its data again.
+ * Returns their names while that is not known.
+ */
+function judgeSuccessors(pass: ReleasePass, replaced: DeployMember): string[] {
+  const { changeSet, id: ID } = pass
+  const { StopsBefore = [] } = replaced.body.Deploy
+  const successors = pass.members.filter(
+    (it) =>
+      it.body.Deploy.IsSuccessor &&
+      !isUnscheduledJob(it) &&
+      (StopsBefore.includes(it.name) || sharesPlace(it, replaced)),
+  )
+  const isTakenOver = successors.length > 0 && StopsBefore.every((name) => pass.member(name))
+  if (!isTakenOver || !successors.every(isAtWork)) return []
+
+  const Obstacle = findObstacleEarly(changeSet, replaced)
+  if (Obstacle === undefined) return successors.map(({ name }) => name)
+  if (Obstacle === null) return []
+  for (const it of [replaced, ...successors]) {
+    withDeploy(changeSet, it, { ID, State: 'stays', Obstacle })
+  }
+  return []
 }
 
 /** A failed update has its former version already, but a failed job and a failed new service do not. */
@@ -87,8 +120,9 @@ function returnService(pass: ReleasePass, service: DeployMember, cause: UpdateCa
   if (StartsAfter !== undefined) return
 
   if (isUnscheduledJob(service)) {
-    if (!changeSet.tasksOf(service.id).some(mayRun))
+    if (!changeSet.tasksOf(service.id).some(mayRun)) {
       returnJob(pass, cancelRun(changeSet, service, cause))
+    }
   } else if (IsNew) leaveOut(pass, service)
   else if (mayReturn(service) || release.Cause?.Code === 'restore-point') {
     beginCheck(changeSet, service, 'returning', cause)
@@ -134,6 +168,8 @@ function bringBack(pass: ReleasePass, service: DeployMember, Cause: UpdateCause)
   if (Obstacle !== null) withDeploy(changeSet, service, { ID, State: 'paused', Obstacle })
 }
 
+const updateStateOf = ({ updateStatus }: DeployMember) => updateStatus?.State
+
 /** Returns the state in which going back has ended, or null while it goes on. */
 export function endOfGoingBack(pass: ReleasePass): ReleaseState | null {
   const { changeSet, members, release } = pass
@@ -148,14 +184,13 @@ export function endOfGoingBack(pass: ReleasePass): ReleaseState | null {
   if (members.some(hasYetToReturn) || release.Services.some(isUntouched)) return null
 
   const returned = members.filter((it) => !isIn('stays')(it))
-  const stateOf = ({ updateStatus }: DeployMember) => updateStatus?.State
-  if (returned.some((it) => stateOf(it) === 'rollback_started')) return null
+  if (returned.some((it) => updateStateOf(it) === 'rollback_started')) return null
 
   const restarting = returned.filter((it) => it.body.Deploy.IsReplaced && !isUp(changeSet, it))
   const isLate = (it: DeployMember): boolean =>
     isOverdue(changeSet, it, it.body.Deploy.SinceMs ?? 0)
   if (!restarting.every(isLate)) return null
   const hasFailed =
-    restarting.length > 0 || returned.some((it) => stateOf(it) === 'rollback_paused')
+    restarting.length > 0 || returned.some((it) => updateStateOf(it) === 'rollback_paused')
   return hasFailed ? 'failed' : 'went back'
 }

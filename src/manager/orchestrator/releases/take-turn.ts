@@ -173,6 +173,12 @@ function placesOf(service: ServiceView, Spec: ServiceSpec): string[] {
   return [...fixedPortsOf(Spec), ...defined, ...rules]
 }
 
+/** Whether the specs of two services have a port or a route in common. */
+export function sharesPlace(one: ServiceView, other: ServiceView): boolean {
+  const places = placesOf(one, one.body.Spec)
+  return placesOf(other, other.body.Spec).some((it) => places.includes(it))
+}
+
 const sourcesOf = (spec: ServiceSpec): string[] =>
   classifyMounts(spec)
     .filter(writesData)
