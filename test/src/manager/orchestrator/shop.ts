@@ -43,7 +43,7 @@ export class Shop extends HomeCluster {
 
   constructor() {
     super()
-    const EndpointSpec = { Ports: [{ PublishedPort: 80, TargetPort: 80 }] }
+    const EndpointSpec = { Ports: [{ PublishedPort: 8080, TargetPort: 80 }] }
     this.deploy('web', { on: 'a', mounts: [volumeMount('uploads')], Labels, EndpointSpec })
     this.deploy('db', { on: 'b', mounts: [volumeMount('rows')], Labels })
     this.wait(10_000)
