@@ -18,6 +18,7 @@ test('every planted bug is found by three seeds', { concurrency: 2 }, async (con
       const summary = `${result.seeds} seeds in ${result.cpuSeconds} CPU seconds`
       assert.equal(result.failedSeeds.length, seedsWanted, summary)
       if (bug.isAboutData) assert.match(result.rules.join(), /own data|one writer/)
+      if (bug.releaseRule) assert.ok(result.rules.includes(bug.releaseRule), result.rules.join())
     }),
   )
   await Promise.all(searches)

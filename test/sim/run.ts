@@ -1,16 +1,17 @@
 /**
  * Simulates clusters over consecutive seeds, until the time is up or an invariant is violated:
  *
- *     bin/node test/sim/run.ts [--control | --traffic] [--seed 1] [--minutes 1] [--until-failures 1] [--only]
+ *     bin/node test/sim/run.ts [--control | --traffic | --releases] [--seed 1] [--minutes 1] [--until-failures 1] [--only]
  *
  * By default it simulates Raft. With `--control` it simulates the leader, agents and engines,
- * and with `--traffic` the same with canaries, sleep and autoscaling.
+ * with `--traffic` the same with canaries, sleep and autoscaling, and with `--releases` the same with stacks.
  * `--minutes` is CPU time. `--only` runs a single seed, which reproduces a failure exactly. The
  * exit code is 0 if all seeds passed.
  */
 import { parseArgs } from 'node:util'
 import { ControlSearch, TrafficSearch } from './control/control-search.ts'
 import { RaftSearch } from './raft/simulation.ts'
+import { ReleaseSearch } from './releases/simulation.ts'
 import type { Violation } from './seed-search.ts'
 
 const { values } = parseArgs({
@@ -21,6 +22,7 @@ const { values } = parseArgs({
     only: { type: 'boolean', default: false },
     control: { type: 'boolean', default: false },
     traffic: { type: 'boolean', default: false },
+    releases: { type: 'boolean', default: false },
   },
 })
 
@@ -61,7 +63,19 @@ const createControlSearch = (): ControlSearch =>
     },
   })
 
-const search = values.control || values.traffic ? createControlSearch() : createRaftSearch()
+const createReleaseSearch = (): ReleaseSearch =>
+  new ReleaseSearch({
+    firstSeed,
+    cpuSeconds,
+    failuresWanted,
+    onSeed: ({ seed, trace, violations, ends, simulatedMs }) => {
+      const summary = `${inSeconds(simulatedMs)}, ${ends.total} releases`
+      print(`seed ${seed}: ${summary}, trace ${trace}`, violations)
+    },
+  })
+
+const createOtherSearch = values.control || values.traffic ? createControlSearch : createRaftSearch
+const search = values.releases ? createReleaseSearch() : createOtherSearch()
 await search.run()
 console.log(search.describe())
 process.exit(search.failed.length > 0 ? 1 : 0)

@@ -78,7 +78,7 @@ export class ControlChecker {
     this.#checkNodes(catalog)
     this.#checkAddresses(catalog)
     for (const service of servicesOf(catalog)) {
-      this.#checkService(service, catalog, leader)
+      if (!hasJustHadTurn(service, readCatalog)) this.#checkService(service, catalog, leader)
       this.#checkHistory(service, catalog)
     }
   }
@@ -106,7 +106,7 @@ export class ControlChecker {
       const hasChanged = (kind: string): boolean =>
         readCatalog.get(kind, service.id)?.version !== before.get(kind, service.id)?.version
       if (hasChanged('service') || hasChanged(trafficKind)) continue
-      this.#checkService(service, after, leader)
+      if (!hasJustHadTurn(service, readCatalog)) this.#checkService(service, after, leader)
     }
   }
 
@@ -175,7 +175,8 @@ export class ControlChecker {
     const runnable = withoutReplaced(tasks.filter(holdsSlot))
     const desired = desiredTasksOf(service, catalog, this.#world.machines.length)
     const max = desired + surgeOf(service, desired) + this.#countEarlyUpdates(tasks)
-    if (runnable.length > max) {
+    // A stopped service keeps its tasks until those that depend on it have stopped.
+    if (runnable.length > max && !service.mesh.isStopped) {
       const all = runnable.map(describeTask).join('; ')
       this.#report('desired and surge', `${runnable.length} of ${max} in ${service.name}: ${all}`)
     }
@@ -328,6 +329,10 @@ export class ControlChecker {
 
 /** How long a leader may keep acting on an outdated view of a node. */
 const staleViewMarginMs = 10_000
+
+/** Whether a pass has given a service the spec of its release. Its tasks follow in the next pass. */
+const hasJustHadTurn = ({ body, specVersion }: ServiceView, readCatalog: Catalog): boolean =>
+  body.Deploy !== undefined && specVersion > readCatalog.index
 
 /** A lost task stays runnable beside its successor. */
 const holdsSlot = (task: TaskView): boolean => task.isRunnable && task.body.IsLost !== true

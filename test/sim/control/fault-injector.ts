@@ -45,8 +45,8 @@ export class FaultInjector {
 
   start(): void {
     const { clock, random } = this.#world
-    // Traffic control decides little while the figures of a node are missing.
-    const isCalm = this.#world.workload === 'traffic' && random.below(15) === 0
+    // Traffic control decides little while the figures of a node are missing, and few releases succeed.
+    const isCalm = this.#world.workload !== 'tasks' && random.below(15) === 0
     clock.after((isCalm ? calmMs : 500) + random.below(4000), () => {
       if (this.#isStopped) return
       this.#injectRandom()

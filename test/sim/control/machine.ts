@@ -1,11 +1,12 @@
 import { sleep } from '#mesh/base/clock.ts'
 import type { NodeId, NodeRole } from '#mesh/base/ids.ts'
-import { isJsonObject } from '#mesh/base/json.ts'
+import { isJsonObject, type Json } from '#mesh/base/json.ts'
 import { silentLog, type Log } from '#mesh/base/log.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { ApplyResult, Change } from '#mesh/catalog/types.ts'
 import type { ClusterView, DiskFault } from '#model/observed.ts'
 import { Agent } from '#node/agent/agent.ts'
+import type { SecretsDir } from '#node/agent/secrets-dir.ts'
 import { manageBackups, type BackupLoopDeps } from '#manager/backup/backup-loop.ts'
 import { manageTasks } from '#manager/leader/leader-loop.ts'
 import { feedAgent } from '#node/state/agent-feed.ts'
@@ -30,6 +31,7 @@ import type { SimulatedGossip } from './simulated-gossip.ts'
 import { hostOf, type SimulatedMembership } from './simulated-membership.ts'
 import type { SimulatedRaft } from './simulated-raft.ts'
 import { SimulatedIngress } from './simulated-ingress.ts'
+import { performRestorePoints } from './simulated-restore-points.ts'
 import type { TrafficChecker } from './traffic-checker.ts'
 import {
   dropUnwritten,
@@ -69,6 +71,13 @@ interface Incarnation {
   readonly daemon: TransferDaemon
   /** Null in a run without traffic. */
   readonly ingress: SimulatedIngress | null
+}
+
+/** The simulated engine mounts no files. */
+const emptySecretsDir: Pick<SecretsDir, 'check' | 'deliver' | 'prune'> = {
+  check: () => Promise.resolve(''),
+  deliver: (request) => Promise.resolve(request),
+  prune: () => Promise.resolve(),
 }
 
 const dataPathPeriodMs = 1000
@@ -241,6 +250,7 @@ export class ControlMachine {
   async #runAgent({ clock, session, store, daemon }: Incarnation): Promise<void> {
     const { gossip, random, raft, clusterId } = this.#world
     const { id, role } = this
+    const hasStacks = this.#world.workload === 'releases'
     const volumes = new VolumeKeeper({
       node: id,
       volumes: session.localVolumes,
@@ -264,6 +274,7 @@ export class ControlMachine {
       {
         engine: session,
         volumes,
+        ...(hasStacks && { secrets: emptySecretsDir }),
         clock,
         log: silentLog,
         publish: (key, value) => {
@@ -296,12 +307,9 @@ export class ControlMachine {
       publish: (key, value) => gossip.publish(id, key, value),
       onChanged: (name) => volumes.refresh(name),
     })
-    performBackups({
-      ...daemon,
-      clock,
-      random,
-      publish: (key, value) => gossip.publish(id, key, value),
-    })
+    const publish = (key: string, value: Json | null): void => gossip.publish(id, key, value)
+    performBackups({ ...daemon, clock, random, publish })
+    if (hasStacks) performRestorePoints({ ...daemon, clock, random, publish })
     await agent.start()
     agent.status.setIngress({ ingressReady: true, ingressEngine: 'epoll', portConflicts: {} })
     const barrier = (): Promise<void> => raft.barrier(id)

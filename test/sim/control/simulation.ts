@@ -128,7 +128,8 @@ function findServiceDivergence(world: ControlWorld): string | null {
   return findTaskDivergence(world, tasks)
 }
 
-function findTaskDivergence(world: ControlWorld, tasks: readonly TaskView[]): string | null {
+/** Describes a task whose container is not as the catalog has it, or returns null if there is none. */
+export function findTaskDivergence(world: ControlWorld, tasks: readonly TaskView[]): string | null {
   const running = new Map<string, string>()
   for (const machine of world.machines) {
     for (const { taskId } of machine.engine.containers) {

@@ -17,8 +17,8 @@ import { SimulatedGossip } from './simulated-gossip.ts'
 import type { TransferStep } from './simulated-transfers.ts'
 import { TrafficChecker } from './traffic-checker.ts'
 
-/** The services of a run: those of `operator.ts`, or those with traffic control of `traffic-operator.ts`. */
-export type ControlWorkload = 'tasks' | 'traffic'
+/** The services of a run: those of `operator.ts`, those of `traffic-operator.ts`, or the stacks of `../releases`. */
+export type ControlWorkload = 'tasks' | 'traffic' | 'releases'
 
 const letters = ['a', 'b', 'c', 'd', 'e', 'f']
 const managerCount = 3

@@ -2,13 +2,17 @@
 import { ControlSearch, TrafficSearch } from '../control/control-search.ts'
 import { HostileSearch } from '../hostile/simulation.ts'
 import { RaftSearch } from '../raft/simulation.ts'
+import { ReleaseSearch } from '../releases/simulation.ts'
 import type { BugSearchResult } from './plant.ts'
 
 const [failuresWanted = 1, cpuSeconds = 60] = process.argv.slice(2, 4).map(Number)
 const Search =
-  { control: ControlSearch, traffic: TrafficSearch, hostile: HostileSearch }[
-    process.argv[4] ?? ''
-  ] ?? RaftSearch
+  {
+    control: ControlSearch,
+    traffic: TrafficSearch,
+    releases: ReleaseSearch,
+    hostile: HostileSearch,
+  }[process.argv[4] ?? ''] ?? RaftSearch
 const search = new Search({ firstSeed: 1, failuresWanted, cpuSeconds })
 await search.run()
 const result: BugSearchResult = {

@@ -15,6 +15,8 @@ export interface PlantedBug {
   readonly isAboutTrust?: true
   /** The control simulation with traffic must find it. */
   readonly isAboutTraffic?: true
+  /** The simulation of releases must find it, by this rule. */
+  readonly releaseRule?: 'in effect' | 'way back' | 'before set' | 'one set'
 }
 
 /** Bugs that the simulations must detect. They show that the checks and faults are effective. */
@@ -274,5 +276,33 @@ export const plantedBugs: readonly PlantedBug[] = [
     find: 'load.requests + load.inFlight',
     replace: 'load.inFlight',
     isAboutTraffic: true,
+  },
+  {
+    name: 'a service that a failed deploy has created keeps its route',
+    file: 'src/model/cluster/edge.ts',
+    find: 'const { HeldRoutes, Inactive } = service.body',
+    replace: 'const { HeldRoutes } = service.body\n  const Inactive = undefined',
+    releaseRule: 'in effect',
+  },
+  {
+    name: 'a hot fix that fails erases the way back',
+    file: 'src/model/releases/rollback-target.ts',
+    find: 'HasData ? newest : servingReleaseOf(releases)',
+    replace: 'newest',
+    releaseRule: 'way back',
+  },
+  {
+    name: 'a deploy that follows an unfinished one goes back only in part',
+    file: 'src/manager/releases/before-set.ts',
+    find: 'newest && isUnfinished(newest) ?',
+    replace: 'false ?',
+    releaseRule: 'before set',
+  },
+  {
+    name: 'a rollback leaves a scheduled job on the bad code',
+    file: 'src/manager/orchestrator/releases/take-turn.ts',
+    find: 'rollBackTo(pass, service, spec, Deploy)',
+    replace: 'rollBackTo(pass, service, service.mesh.schedule ? present : spec, Deploy)',
+    releaseRule: 'one set',
   },
 ]

@@ -37,13 +37,19 @@ export async function searchForBug(
     await symlink(join(root, 'node_modules'), join(folder, 'node_modules'))
     await plant(bug, folder)
     if (bug.also) await plant({ ...bug, ...bug.also }, folder)
-    const isControl = bug.isAboutData ?? bug.isAboutBackups
-    const other = bug.isAboutTraffic ? 'traffic' : bug.isAboutTrust ? 'hostile' : 'raft'
-    const simulation = isControl ? 'control' : other
-    return await runSearch(folder, options, simulation)
+    return await runSearch(folder, options, simulationOf(bug))
   } finally {
     await rm(folder, { recursive: true })
   }
+}
+
+type SimulationName = 'control' | 'traffic' | 'releases' | 'hostile' | 'raft'
+
+function simulationOf(bug: PlantedBug): SimulationName {
+  if (bug.isAboutData ?? bug.isAboutBackups) return 'control'
+  if (bug.isAboutTraffic) return 'traffic'
+  if (bug.releaseRule) return 'releases'
+  return bug.isAboutTrust ? 'hostile' : 'raft'
 }
 
 /** Applies the bug to the copy. Throws unless its text occurs exactly once. */
@@ -57,7 +63,7 @@ async function plant({ name, file, find, replace }: PlantedBug, folder: string):
 async function runSearch(
   folder: string,
   options: BugSearchOptions,
-  simulation: 'control' | 'traffic' | 'hostile' | 'raft',
+  simulation: SimulationName,
 ): Promise<BugSearchResult> {
   const script = join(folder, 'test/sim/planted/bug-search.ts')
   const args = [script, String(options.failuresWanted), String(options.cpuSeconds), simulation]
