@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { heldVersionsOf } from '#model/releases/held-specs.ts'
 import { deleteUnusedVersions } from '#model/secrets/unused-versions.ts'
 import { maxTransactionBytes } from '#mesh/wire/transaction.ts'
 import { MeshClient } from '#clients/api-client/mesh-client.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import type { ContainerSpec } from '#model/container-spec.ts'
 import { dataKinds, type DataKind } from '#model/secrets/data-object.ts'
+import { serviceByName } from '#model/service.ts'
 import { startApi, type ApiReply, type ApiServer } from '#test/support/api-server.ts'
 import { errorTextOf } from '../error-text.ts'
 
@@ -235,7 +237,8 @@ test('a service is not stored with a version that was collected in the meantime'
   const propose = server.mesh.propose.bind(server.mesh)
   server.mesh.propose = async (changes, options) => {
     server.mesh.propose = propose
-    await propose(deleteUnusedVersions(server.mesh.view().catalog), { request: 'collection' })
+    const unused = deleteUnusedVersions(server.mesh.view().catalog, Date.now(), heldVersionsOf)
+    await propose(unused, { request: 'collection' })
     return propose(changes, options)
   }
   const reply = await server.call('POST', '/services/create', serviceWith('web', { Secrets }))
@@ -247,26 +250,32 @@ test('a rotation adds a version under the same name, and updates its users', asy
   using client = clientOf(server)
   const first = await create(server, 'secret', 'pw')
   const Secrets = [secretAt(first, 'pw')]
-  for (const name of ['web', 'kept']) {
+  for (const name of ['late', 'web']) {
     await client.call('POST /services/create', { body: serviceWith(name, { Secrets }) })
   }
   const idIn = async (name: string) =>
     (await client.call('GET /services/{}', name)).Spec.TaskTemplate.ContainerSpec.Secrets?.[0]
       ?.SecretID
   const spec = { Name: 'PW', Data: btoa('two') }
-  const expected = { Name: 'pw', Revision: 2, Outcome: 'rotated', Services: ['web'], Errors: [] }
+  const expected = {
+    Name: 'pw',
+    Revision: 2,
+    Outcome: 'rotated',
+    Services: ['late', 'web'],
+    Errors: [],
+  }
   const { index } = server.mesh.view().catalog
   const planned = await client.call('POST /mesh/secrets/put', {
-    body: { Spec: spec, DryRun: true, SkipServices: ['kept'] },
+    body: { Spec: spec, DryRun: true },
   })
-  assert.deepEqual(planned, { ...expected, ID: '' })
+  assert.deepEqual({ ...planned, Services: planned.Services.toSorted() }, { ...expected, ID: '' })
   assert.equal(server.mesh.view().catalog.index, index)
 
   const { ID, ...result } = await client.call('POST /mesh/secrets/put', {
-    body: { Spec: spec, SkipServices: ['kept'] },
+    body: { Spec: spec },
   })
-  assert.deepEqual(result, expected)
-  assert.deepEqual([await idIn('web'), await idIn('kept')], [ID, first])
+  assert.deepEqual({ ...result, Services: result.Services.toSorted() }, expected)
+  assert.deepEqual([await idIn('web'), await idIn('late')], [ID, ID])
   assert.deepEqual(
     (await client.call('GET /secrets')).map((one) => one.ID),
     [ID],
@@ -274,8 +283,11 @@ test('a rotation adds a version under the same name, and updates its users', asy
   assert.equal((await client.call('GET /secrets/{}', first)).Mesh?.Revision, 1)
   await assert.rejects(client.call('DELETE /secrets/{}', first), /earlier version/)
 
+  // A repetition updates the services that an interrupted request has left.
+  const { id, body } = serviceByName(server.mesh.view().catalog, 'late') ?? assert.fail()
+  server.mesh.putService(id, body.PreviousSpec ?? assert.fail())
   const repeated = await client.call('POST /mesh/secrets/put', { body: { Spec: spec } })
-  assert.deepEqual([repeated.Outcome, repeated.Services], ['unchanged', ['kept']])
+  assert.deepEqual([repeated.Outcome, repeated.Services], ['unchanged', ['late']])
   assert.equal(
     (
       await client.call('POST /mesh/secrets/put', {
@@ -284,7 +296,7 @@ test('a rotation adds a version under the same name, and updates its users', asy
     ).Outcome,
     'relabelled',
   )
-  for (const name of ['web', 'kept']) await client.call('DELETE /services/{}', name)
+  for (const name of ['web', 'late']) await client.call('DELETE /services/{}', name)
   await client.call('DELETE /secrets/{}', 'pw')
   assert.deepEqual(server.mesh.view().catalog.list('secret'), [])
   assert.equal(

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { stepsOrderedByLeader, withEarlyStops } from '#clients/compose/stack/early-stops.ts'
+import { withEarlyStops } from '#clients/compose/stack/early-stops.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 
 interface StepOptions {
@@ -60,21 +60,6 @@ test('only a single replica that writes to what a job writes stops for it, also 
   )
 })
 
-test('the leader gets all that lies between the job and the replica, and the first job last', () => {
-  const steps = plan(
-    stepOf('db', { source: 'rows' }),
-    stepOf('job', { needs: ['db'] }),
-    stepOf('job-assets', { source: 'assets', needs: ['job'] }),
-    stepOf('api', { source: 'api', needs: ['job'] }),
-    stepOf('web', { needs: ['job-assets', 'api'] }),
-    stepOf('worker', { source: 'queue', needs: ['job'] }),
-  )
-  assert.deepEqual(
-    stepsOrderedByLeader(steps).map(({ spec }) => spec.Name),
-    ['web', 'api', 'job-assets', 'job'],
-  )
-})
-
 test('a script that has ended is not run again for a job', () => {
   const { spec, ...step } = stepOf('script', { action: 'keep' })
   const TaskTemplate = { ...spec.TaskTemplate, RestartPolicy: { Condition: 'on-failure' as const } }
@@ -92,7 +77,7 @@ test('an updated site stops before its updated database, unless it is to serve t
     stepOf('worker', { needs: ['db'] }),
   )
   assert.deepEqual(
-    stepsOrderedByLeader(steps).map((it) => it.spec.Name),
-    ['site', 'db'],
+    steps.flatMap((it) => (it.stopsBefore ? [[it.spec.Name, it.stopsBefore]] : [])),
+    [['site', ['db']]],
   )
 })
