@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import type { IncomingMessage } from 'node:http'
 import { test } from 'node:test'
 import {
   registryAuthOf,
@@ -13,10 +12,6 @@ import { callApi, startApi, type ApiServer } from '#test/support/api-server.ts'
 
 const encode = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('base64url')
 const auth = encode({ username: 'mesh', password: 'secret' })
-const requestWith = (header?: string): IncomingMessage =>
-  ({
-    headers: header === undefined ? {} : { 'x-registry-auth': header },
-  }) as unknown as IncomingMessage
 
 const spec: ServiceSpec = {
   Name: 'web',
@@ -25,23 +20,22 @@ const spec: ServiceSpec = {
 }
 
 test('returns the header unchanged, treats empty credentials as none, and rejects malformed ones', () => {
-  assert.equal(registryAuthOf(requestWith(auth)), auth)
-  assert.equal(registryAuthOf(requestWith()), null)
-  assert.equal(registryAuthOf(requestWith('')), null)
-  assert.equal(registryAuthOf(requestWith(encode({}))), null)
-  assert.equal(registryAuthOf(requestWith(encode(null))), null)
-  assert.equal(registryAuthOf(requestWith(encode({ username: '', password: '' }))), null)
+  assert.equal(registryAuthOf(auth), auth)
+  assert.equal(registryAuthOf(''), null)
+  assert.equal(registryAuthOf(encode({})), null)
+  assert.equal(registryAuthOf(encode(null)), null)
+  assert.equal(registryAuthOf(encode({ username: '', password: '' })), null)
   for (const bad of ['%%%', encode('text'), encode([1]), 'e30x', 'a'.repeat(70_000)]) {
-    assert.throws(() => registryAuthOf(requestWith(bad)), /X-Registry-Auth/, bad.slice(0, 20))
+    assert.throws(() => registryAuthOf(bad), /X-Registry-Auth/, bad.slice(0, 20))
   }
 })
 
 const authOfUpdate = (
-  req: IncomingMessage,
+  header: string,
   from: string | null,
   old: Pick<Service, 'Spec'>,
 ): string | null =>
-  withAuthOfUpdate(spec, req, from, old).spec.TaskTemplate.ContainerSpec.PullOptions
+  withAuthOfUpdate(spec, header, from, old).spec.TaskTemplate.ContainerSpec.PullOptions
     ?.RegistryAuth ?? null
 
 test('an update without credentials reuses those that registryAuthFrom selects', () => {
@@ -49,12 +43,12 @@ test('an update without credentials reuses those that registryAuthFrom selects',
     Spec: withRegistryAuth(spec, 'now').spec,
     PreviousSpec: withRegistryAuth(spec, 'old').spec,
   }
-  assert.equal(authOfUpdate(requestWith(auth), null, service), auth)
-  assert.equal(authOfUpdate(requestWith(), null, service), 'now')
-  assert.equal(authOfUpdate(requestWith(), 'spec', service), 'now')
-  assert.equal(authOfUpdate(requestWith(), 'previous-spec', service), 'old')
-  assert.equal(authOfUpdate(requestWith(), 'previous-spec', { Spec: spec }), null)
-  assert.throws(() => authOfUpdate(requestWith(), 'nowhere', service), /registryAuthFrom/)
+  assert.equal(authOfUpdate(auth, null, service), auth)
+  assert.equal(authOfUpdate('', null, service), 'now')
+  assert.equal(authOfUpdate('', 'spec', service), 'now')
+  assert.equal(authOfUpdate('', 'previous-spec', service), 'old')
+  assert.equal(authOfUpdate('', 'previous-spec', { Spec: spec }), null)
+  assert.throws(() => authOfUpdate('', 'nowhere', service), /registryAuthFrom/)
 })
 
 test('removes only the credentials from a service', () => {

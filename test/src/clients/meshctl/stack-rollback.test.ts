@@ -4,6 +4,8 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { restorePointOf, storeRestorePoint } from '#model/volumes/restore-point.ts'
+import { createVolume } from '#model/volumes/volume.ts'
 import { startReleasedStack } from '#test/support/released-stack.ts'
 
 test('stack rollback undoes the last deploy that changed something', async () => {
@@ -89,6 +91,60 @@ test('a first release has no way back, and --data needs a restore point', async 
     assert.match(err, /no restore point of that version/)
   }
   assert.equal(states().length, 2)
+})
+
+/** Starts a stack whose release 1 has a volume. `deployWeb` also finishes the copy that it begins. */
+async function startWithVolume() {
+  const stack = await startReleasedStack()
+  const { mesh } = stack
+  const point = () => restorePointOf(mesh.view().catalog, 's')
+  const deployWeb = async (image: string, key = 'one'): Promise<void> => {
+    const web = { image, secrets: ['key'] }
+    await stack.deploy({ db: { image: 'db:1', volumes: ['/srv/db:/data'] }, web }, { key })
+    const begun = point()
+    if (begun === undefined) return
+    const ready = { ...begun, Phase: 'ready', FinishedAtMs: Date.now() } as const
+    mesh.apply([storeRestorePoint(mesh.view().catalog, 's', ready) ?? assert.fail()])
+  }
+
+  mesh.useDocker()
+  await deployWeb('web:1')
+  const volume = { Name: '/srv/db', Home: mesh.self, Epoch: 1, Services: ['s_db'] }
+  mesh.apply([createVolume('db', volume)])
+  return Object.assign(stack, { point, deployWeb })
+}
+
+test('a rollback makes no restore point, and --data after it returns only the data', async () => {
+  await using stack = await startWithVolume()
+  const { deployWeb, ok, run, point } = stack
+  await deployWeb('web:2')
+  const made = point()
+
+  const { code, err } = await run('stack rollback -d s')
+  assert.deepEqual([code, point()], [0, made])
+  assert.match(err, /leaves the data as it is; `meshctl stack rollback --data s`/)
+  const history = await ok('stack history --format {{.ID}}:{{.RestorePoint}} s')
+  assert.equal(history, '3:no\n2:yes\n1:no\n')
+
+  const plan = await ok('stack rollback --data --dry-run s')
+  assert.match(plan, /^return to release 3\nreturn \/srv\/db to the restore point /)
+})
+
+test('--data takes the restore point of the resulting specs, with its secrets', async () => {
+  await using stack = await startWithVolume()
+  const { deployWeb, ok, point } = stack
+  await deployWeb('web:2', 'two')
+  const underFirst = point()?.Id
+  await deployWeb('web:3', 'two')
+  await deployWeb('bad:1', 'two')
+
+  // The code stays after a release that went back.
+  const plan = await ok('stack rollback --data --dry-run s')
+  assert.match(plan, /^return to what ran before release 4\nreturn \/srv\/db /)
+
+  assert.doesNotMatch(await ok('stack rollback --to 1 --dry-run s'), /Secrets/)
+  assert.match(await ok('stack rollback --to 1 --data -dy s'), /web:3 → web:1[^]*Secrets/)
+  assert.deepEqual([point()?.Id, point()?.Rollback?.Release], [underFirst, 's/5'])
 })
 
 test('a rollback stops the services that are new, and brings back those that were pruned', async () => {
