@@ -4,9 +4,14 @@ import type { ReleaseProgress, ReleaseRecord } from '#model/responses/releases.t
 import { SwarmApi } from './docker/swarm-api.ts'
 
 /** Returns the newest release of a stack, with its services and its restore point. */
-export async function readNewestRelease(socketPath: string, stack: string): Promise<ReleaseProgress> {
+export async function readNewestRelease(
+  socketPath: string,
+  stack: string,
+): Promise<ReleaseProgress> {
   const api = new SwarmApi(socketPath)
   const [newest]: ReleaseRecord[] = JSON.parse(await api.call('GET', `/mesh/releases/${stack}`))
   assert.ok(newest, `stack ${stack} has no release`)
-  return JSON.parse(await api.call('GET', `/mesh/releases/${stack}/progress?number=${newest.Number}`))
+  return JSON.parse(
+    await api.call('GET', `/mesh/releases/${stack}/progress?number=${newest.Number}`),
+  )
 }

@@ -73,8 +73,9 @@ export async function checkDeploy(
   const touches = new Map<string, Change>()
   for (const { Spec: submitted, RegistryAuth = '', ...service } of Services) {
     const old = findMember(deploy, service.Name)
-    if ((old?.specVersion ?? 0) !== service.SpecVersion)
+    if ((old?.specVersion ?? 0) !== service.SpecVersion) {
       throw outdatedPlan(`${service.Name} has changed`)
+    }
     if (submitted === undefined) {
       services.push(service)
       continue

@@ -148,8 +148,9 @@ export function writeDeploy(
 
   const [newest] = historyOf(catalog, stack)
   const isSettled = newest === undefined || (!isUnfinished(newest) && newest.State !== 'failed')
-  if (isSettled && !changesServices(draft) && Staged.length === 0)
+  if (isSettled && !changesServices(draft) && Staged.length === 0) {
     return { Number: null, transactions: [ticket] }
+  }
   checkReleaser(catalog, caller, draft, false)
 
   const isOptional = body.RestorePoint === 'optional'

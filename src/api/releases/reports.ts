@@ -69,8 +69,9 @@ const pointOf = (
 export const showHistory: ApiHandler<'GET /mesh/releases/{}'> = async (context, request) => {
   const { catalog } = await context.linearizableView()
   const stack = stackOf(catalog, request)
-  if (servicesInStack(catalog, stack).length === 0)
+  if (servicesInStack(catalog, stack).length === 0) {
     throw missing(`nothing found in stack: ${stack}`)
+  }
 
   const nowMs = context.deps.clock.nowMs()
   const withSecrets = secretsRuleOf(catalog, stack)

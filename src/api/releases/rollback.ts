@@ -135,8 +135,9 @@ export function writeRollback(
     const hint = `see \`meshctl stack history ${stack}\`, and repeat the command`
     throw conflict(`stack ${stack} has changed while this command ran`, undefined, hint)
   }
-  if (!point && !changesServices(draft) && !isUnfinished(newest))
+  if (!point && !changesServices(draft) && !isUnfinished(newest)) {
     return { Number: null, transactions: [] }
+  }
 
   const head = {
     Stack: stack,
@@ -174,8 +175,9 @@ function plan(question: Omit<ReleaseRequest, 'random'>, choice: RollbackChoice):
   const { view, caller, stack, nowMs } = question
   const { catalog } = view
   requireReleases(catalog)
-  if (servicesInStack(catalog, stack).length === 0)
+  if (servicesInStack(catalog, stack).length === 0) {
     throw missing(`nothing found in stack: ${stack}`)
+  }
 
   const [newest] = historyOf(catalog, stack)
   const target = findRollbackTarget(catalog, stack, choice)

@@ -82,7 +82,8 @@ function findRestorePoint(
 
   const service = serviceById(catalog, reference)
   const point = service && isVisible(service) ? chooseRestorePoint(catalog, service.id) : undefined
-  if (service === undefined || point === undefined)
+  if (service === undefined || point === undefined) {
     throw missing(`${reference} has no restore point`)
+  }
   return { service, point }
 }

@@ -156,8 +156,9 @@ function checkSize(kind: DataKind, spec: DataSpec, catalog: CatalogReader): void
     )
   }
   const stored = dataKinds.flatMap((each) => [...versionsByName(catalog, each).values()].flat())
-  if (stored.reduce((sum, { body }) => sum + dataBytesOf(body.Spec), bytes) <= maxTotalDataBytes)
+  if (stored.reduce((sum, { body }) => sum + dataBytesOf(body.Spec), bytes) <= maxTotalDataBytes) {
     return
+  }
   throw tooLarge(
     `the secrets and configs of a cluster are limited to ${maxTotalDataBytes >> 20} MB in total`,
     'remove unused ones, or put large data in the image or in a volume',

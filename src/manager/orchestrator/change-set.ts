@@ -413,8 +413,9 @@ export class ChangeSet {
     // A release follows its specs, and precedes what it does to services.
     yield* this.#others
     for (const [id, release] of this.#releases) {
-      if (!jsonEqual(releaseById(this.catalog, id), release))
+      if (!jsonEqual(releaseById(this.catalog, id), release)) {
         yield putRelease(this.catalog, release)
+      }
     }
     yield* this.allocator.changes()
     yield* this.volumes.changes()

@@ -71,10 +71,11 @@ function releaseSlots(
   const holders = isStopped ? lastTasksWithVolumes(changeSet, service) : []
   const keepsHistory = isAutomatic || service.body.Inactive !== undefined
   for (const task of changeSet.tasksOf(id)) {
-    if (holders.includes(task) || (slots.has(task.slot) && keepsHistory))
+    if (holders.includes(task) || (slots.has(task.slot) && keepsHistory)) {
       vacateTask(changeSet, task)
-    else if (slots.has(task.slot) || (isStopped && task.body.IsVacated && !keepsHistory))
+    } else if (slots.has(task.slot) || (isStopped && task.body.IsVacated && !keepsHistory)) {
       removeTask(changeSet, task)
+    }
   }
 }
 

@@ -17,7 +17,7 @@ import {
 import { describeCause } from '#model/data-rollback.ts'
 import { followsDeploy, needsComparison } from './deploys/gates.ts'
 import { beginCheck, withDeploy } from './deploys/members.ts'
-import { writeRollback } from './specs/write-spec.ts'
+import { writeRollback } from './specs/store-spec.ts'
 
 /**
  * Advances the update status of a service according to the progress of its slots.

@@ -129,8 +129,9 @@ function keptOf(releases: readonly Release[]): Release[] {
 /** Builds the change that ends the work on an earlier release. */
 function endBefore(catalog: CatalogReader, earlier: Release, EndedAtMs: number): Change[] {
   const { IsFinishing, ...release } = earlier
-  if (isUnfinished(release))
+  if (isUnfinished(release)) {
     return [putRelease(catalog, { ...release, State: 'replaced', EndedAtMs })]
+  }
   return IsFinishing ? [putRelease(catalog, release)] : []
 }
 

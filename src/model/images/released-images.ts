@@ -13,7 +13,7 @@ import { serviceByName } from '../service.ts'
 import { findPushedImage } from './image.ts'
 
 /** The image reference of a service in a release. */
-interface ReleasedImage {
+export interface ReleasedImage {
   readonly service: string
   readonly reference: string
 }

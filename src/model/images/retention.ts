@@ -11,7 +11,7 @@ import { servicesOf, type ServiceView } from '../service.ts'
 import { tasksOf } from '../task.ts'
 import { restorePointKind } from '../volumes/restore-point.ts'
 import { blobsOf, findPushedImage, imagesOf, type ImageBlob, type PushedImage } from './image.ts'
-import { releasedImagesOf, servingImagesOf } from './released-images.ts'
+import { releasedImagesOf, servingImagesOf, type ReleasedImage } from './released-images.ts'
 
 const hourMs = 3_600_000
 const unusedImageMs = 7 * 24 * hourMs
@@ -61,7 +61,7 @@ export function imageUsersOf(
  */
 export function neededImagesOf(
   catalog: CatalogReader,
-  released = releasedImagesOf(catalog),
+  released: readonly ReleasedImage[] = releasedImagesOf(catalog),
 ): PushedImage[] {
   const sets = repositoriesOf(catalog).flatMap((repository) =>
     repository.Backups.map((backup) => imagesOfBackup(catalog, repository, backup)),

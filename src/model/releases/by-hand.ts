@@ -149,8 +149,9 @@ function changeOf({ Spec, Deploy, Inactive }: Service, next: Service | null): Ch
   }
 
   // An inactive service is stopped already, so its stop changes no field.
-  if (Inactive !== undefined && specChanges(Spec, next.Spec).length === 0)
+  if (Inactive !== undefined && specChanges(Spec, next.Spec).length === 0) {
     return { IsStopped: true }
+  }
 
   const Replicas = replicasOfStored(next.Spec)
   const IsStopped = isStopped(next.Spec.Labels)

@@ -114,12 +114,13 @@ export function chooseStackRestorePoint(
   return target.kind === 'found' ? findRestorePointFor(catalog, target) : undefined
 }
 
+const idsOf = ({ Services }: Release, set: SetName): string =>
+  Services.flatMap((entry) => entry[set] ?? [])
+    .sort()
+    .join()
+
 /** Returns the number of the release that has succeeded with exactly what ran before this one, if that is kept. */
 export function wayBackOf(catalog: CatalogReader, release: Release): number | undefined {
-  const idsOf = ({ Services }: Release, set: SetName): string =>
-    Services.flatMap((entry) => entry[set] ?? [])
-      .sort()
-      .join()
   const before = idsOf(release, 'Before')
   return releasesOf(catalog, release.Stack).find(
     (it) => it.Number < release.Number && it.State === 'succeeded' && idsOf(it, 'Own') === before,

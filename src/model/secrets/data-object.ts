@@ -94,8 +94,9 @@ export function dataById(catalog: CatalogReader, kind: DataKind, id: string): Da
   return object && dataView(object)
 }
 
+const stagedLast = ({ body }: DataView): number => (body.IsStaged ? 1 : 0)
+
 const groupVersions = memoize((objects: readonly StoredObject[]) => {
-  const stagedLast = ({ body }: DataView): number => (body.IsStaged ? 1 : 0)
   const sorted = objects
     .map(dataView)
     .sort((a, b) => stagedLast(a) - stagedLast(b) || b.body.Revision - a.body.Revision)

@@ -62,6 +62,9 @@ export function deleteUnusedVersions(
   })
 }
 
+const bytesOf = (versions: readonly DataView[]): number =>
+  versions.reduce((sum, { body }) => sum + dataBytesOf(body.Spec), 0)
+
 /** Leaves out the versions that releases keep. If room is needed, the one whose hold would end first goes. */
 function withoutHeld(
   catalog: CatalogReader,
@@ -74,8 +77,6 @@ function withoutHeld(
   const ofOlderReleases = unused.filter((version) => untilMs(version) < Infinity)
   if (expired.length > 0 || ofOlderReleases.length === 0) return expired
 
-  const bytesOf = (versions: readonly DataView[]): number =>
-    versions.reduce((sum, { body }) => sum + dataBytesOf(body.Spec), 0)
   const all = dataKinds.flatMap((kind) => [...versionsByName(catalog, kind).values()].flat())
   const copyBytes = ofOlderReleases.reduce(
     (sum, it) => sum + (storedCopyOf(it.body.Spec)?.Size ?? 0),

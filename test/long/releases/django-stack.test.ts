@@ -5,11 +5,7 @@ import { join } from 'node:path'
 import { after, before, describe, test, type TestContext } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { execInTask, waitForSingleTask } from '#test/e2e/engines/scenario-context.ts'
-import {
-  releasedHost,
-  ReleasedSite,
-  type SiteVisit,
-} from '#test/e2e/stacks/released-site.ts'
+import { releasedHost, ReleasedSite, type SiteVisit } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import { eventually } from '#test/support/eventually.ts'
@@ -130,7 +126,12 @@ secrets:
       (await execInTask(await waitForSingleTask(fixture, service), ...argv)).split('\n')
 
     /** Checks that only `tags` have answered, that the last of them runs, and that each order has its file, its row and the worker's result. */
-    async function assertWhole(t: TestContext, visits: readonly SiteVisit[], output: string, tags = ['v1']) {
+    async function assertWhole(
+      t: TestContext,
+      visits: readonly SiteVisit[],
+      output: string,
+      tags = ['v1'],
+    ) {
       const longestMs = Math.max(...visits.map(({ durationMs }) => durationMs))
       t.diagnostic(`${visits.length} requests; the longest took ${Math.round(longestMs)} ms`)
       const image = `shop:${tags.at(-1)}`
@@ -141,7 +142,10 @@ secrets:
         assert.equal(task.Spec.ContainerSpec?.Image, image, `${service}: ${output}`)
       }
       const jobs = (await readStack(fixture)).services.filter(({ JobStatus }) => JobStatus)
-      assert.deepEqual(jobs.map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.Image), [image, image])
+      assert.deepEqual(
+        jobs.map(({ Spec }) => Spec.TaskTemplate.ContainerSpec.Image),
+        [image, image],
+      )
 
       const numbers = visits.map(({ path }) => path.replace('/orders/', ''))
       const files = await linesFrom('released_web', 'ls', '/uploads')
@@ -165,8 +169,8 @@ secrets:
     }
 
     const countMigrations = async (): Promise<number | undefined> =>
-      (await readStack(fixture)).services.find(({ Spec }) => Spec.Name === 'released_migrate')?.JobStatus
-        ?.JobIteration.Index
+      (await readStack(fixture)).services.find(({ Spec }) => Spec.Name === 'released_migrate')
+        ?.JobStatus?.JobIteration.Index
 
     before(async () => {
       fixture = scope.use(
@@ -229,8 +233,9 @@ secrets:
       await assertWhole(t, visits, '')
     })
 
+    const run = (...args: string[]) => ok(fixture.machines[0], 'stack', ...args, 'released')
+
     test('after five good releases, a wrong one and a hot fix that crashes, the fifth and then the second return', async (t) => {
-      const run = (...args: string[]) => ok(fixture.machines[0], 'stack', ...args, 'released')
       const rollBack = (...flags: string[]) =>
         site.during(async () => ({ output: await run('rollback', '--yes', ...flags) }))
 

@@ -119,14 +119,17 @@ describe('a deploy that is interrupted', { skip: enginesUnavailable() }, () => {
   const damaging = fileOf('bad', { web: 'echo damaged >/data/rows; sleep 1; exit 1' })
 
   test('changed data returns if meshctl and the leader are killed', async (t) => {
-    const recover = () => damageAndRollBack(fixture, damaging, { step: 'installing', kill: killLeader })
-    assert.deepEqual(await answersDuring(t, 'good', recover), ['good'])
+    const answers = await answersDuring(t, 'good', () =>
+      damageAndRollBack(fixture, damaging, { step: 'installing', kill: killLeader }),
+    )
+    assert.deepEqual(answers, ['good'])
   })
 
   for (const step of damagingSteps) {
     test(`changed data returns if meshctl and the home are killed in ${step}`, async (t) => {
-      const recover = () => damageAndRollBack(fixture, damaging, { step, kill: cutPowerOfHome })
-      const answers = await answersDuring(t, 'good', recover)
+      const answers = await answersDuring(t, 'good', () =>
+        damageAndRollBack(fixture, damaging, { step, kill: cutPowerOfHome }),
+      )
       assert.ok(!answers.includes('damaged'), 'the old version has run on the new data')
     })
   }

@@ -296,8 +296,9 @@ function planService(
     )
   }
 
-  if (served === undefined)
+  if (served === undefined) {
     return { ...service, spec, action: 'create', id: current.ID, changes: [] }
+  }
 
   const changes = specChanges(
     withNetworkNames(comparableSpec(current, spec), state.networks),

@@ -1,6 +1,6 @@
 // The changes that a browser can make to a service, and the plans that it must confirm first.
 import { hash } from 'node:crypto'
-import { type ServiceSpec } from '#model/docker.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 import { hideRuleValues } from '#model/edge/rule-values.ts'
 import { isJob, runsOnChange } from '#model/jobs/job.ts'
 import { isStopped } from '#model/labels/service-labels.ts'

@@ -126,8 +126,9 @@ export function dataRollbackError(
   point: RestorePointReport | null | undefined,
 ): CommandError {
   const why = point?.Obstacle ? describeObstacle(point.Obstacle) : ''
-  if (point?.Phase !== 'failed')
+  if (point?.Phase !== 'failed') {
     return new CommandError(exitCodes.error, { what: `${title} was not rolled back`, why })
+  }
   const what = `the code of ${title} was rolled back, but only a part of its data`
   return new CommandError(exitCodes.error, { what, why, hint: partialRollbackHint })
 }

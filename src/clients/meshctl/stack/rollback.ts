@@ -130,14 +130,16 @@ async function confirmPlan(
   const dangers = point ? [] : describeEndangeredData(steps)
   for (const warning of dangers) io.err(`warning: ${warning}\n`)
   const style = { listsOn: 'out', risks: [...plan.Undone.map(riskOfUndoing), ...ofData] } as const
-  if (!(await checkChange(session, { Services: Specs, RemovedServices: Stopped }, flags, style)))
+  if (!(await checkChange(session, { Services: Specs, RemovedServices: Stopped }, flags, style))) {
     return false
+  }
 
   // A paused deploy has said what a rollback risks, and a question would only lengthen the outage.
   const isPaused = services.some(({ Deploy }) => Deploy?.State === 'paused')
   if (asks) await confirm(session, 'Roll back the code and the data?')
-  else if (dangers.length > 0 && !isPaused && flags.yes !== true)
+  else if (dangers.length > 0 && !isPaused && flags.yes !== true) {
     await confirm(session, 'Roll back?')
+  }
   return true
 }
 

@@ -58,12 +58,14 @@ export async function reportOutcome(
 
   // Its visitors wait for the answer.
   const paused = release === null ? undefined : findUndecided(release)
-  if (paused === undefined)
+  if (paused === undefined) {
     await printDisruptions(session, waitsOf(services.filter(isUpdated)), options)
+  }
   if (release === null || release.State === 'succeeded') {
     return throwIfFailed(session.io, waitsOf(services), routes).catch((error: unknown) => {
-      for (const line of release ? describeStaying(release, services) : [])
+      for (const line of release ? describeStaying(release, services) : []) {
         session.io.err(`${line}\n`)
+      }
       throw error
     })
   }

@@ -89,8 +89,9 @@ class RolloutWatch {
     }
     const hasEnded = await pollUntil(this.#session.io, poll, () => this.#polledCount)
 
-    if (hasEnded)
+    if (hasEnded) {
       for (const it of this.#waits.flatMap((wait) => wait.volumeWarnings)) this.#view.warn(it)
+    }
     this.#view.end()
     if (!hasEnded) throw this.#stoppedError(exitCodes.interrupted)
 
@@ -154,8 +155,9 @@ class RolloutWatch {
     const isRead = await read.catch(nullIfNotFound).catch(nullIfTransient)
     for (const { name, part, wait } of polled) {
       const isOverdue = part?.State === 'overdue' || this.#isTimeoutOf(name)
-      if (wait?.failure === null && isOverdue)
+      if (wait?.failure === null && isOverdue) {
         wait.fail('timed-out', this.#view.timeoutError(name, wait))
+      }
       await wait?.checkTime((timeoutMs) =>
         this.#isOpen && this.#options.timeoutMs === null
           ? null

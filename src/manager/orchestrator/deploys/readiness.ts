@@ -55,8 +55,9 @@ function slotTasksOf(changeSet: ChangeSet, service: ServiceView): TaskView[] {
 export function awaitedOf(changeSet: ChangeSet, service: ServiceView): AwaitedService {
   const { id, mode, mesh, body } = service
   const tasks = slotTasksOf(changeSet, service).map((task) => task.body)
-  if (mode.kind === 'replicated')
+  if (mode.kind === 'replicated') {
     return { needed: replicasOf(changeSet.trafficOf(id), service), tasks }
+  }
   if (body.JobStatus === undefined) return { needed: Math.max(1, tasks.length), tasks }
 
   const { IsRequested, State } = body.JobStatus

@@ -40,11 +40,12 @@ export function finishRelease(pass: ReleasePass): boolean {
   return leftOut.length === 0 && !hasHandedOut
 }
 
+const needs = (one: ServiceView, other: ServiceView): boolean =>
+  dependsOn(one.body.Spec, other.body.Spec) && !dependsOn(other.body.Spec, one.body.Spec)
+
 /** Stops or removes a service once those of `all` that depend on it have stopped. */
 function retire(pass: ReleasePass, service: ServiceView, all: readonly ServiceView[]): void {
   const { changeSet, release } = pass
-  const needs = (one: ServiceView, other: ServiceView): boolean =>
-    dependsOn(one.body.Spec, other.body.Spec) && !dependsOn(other.body.Spec, one.body.Spec)
   if (all.some((other) => needs(other, service) && hasLiveTasks(changeSet, other))) return
 
   // The others see only the tasks of a service that exists.

@@ -41,13 +41,14 @@ export function goBack(pass: ReleasePass): void {
   }
 
   // A replaced service needs its port and its route again.
-  const holdsPlace = (it: DeployMember): boolean =>
-    !isReplaced(it) && (hasYetToReturn(it) || isBeingChecked(it.body.Deploy))
   if (pass.members.some(holdsPlace)) return
   for (const service of pass.members.filter((it) => isReplaced(it) && hasYetToReturn(it))) {
     bringBack(pass, service, cause)
   }
 }
+
+const holdsPlace = (it: DeployMember): boolean =>
+  !isReplaced(it) && (hasYetToReturn(it) || isBeingChecked(it.body.Deploy))
 
 const isAtWork = ({ body: { Deploy } }: DeployMember): boolean =>
   Deploy.StartsAfter === undefined && awaitsReturn(Deploy)

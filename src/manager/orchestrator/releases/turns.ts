@@ -35,6 +35,8 @@ export const followsOther = (pass: ReleasePass, { StopsBefore = [] }: ReleaseEnt
     (other) => hasTurn(other) && !pass.member(other.Name),
   )
 
+const keyOf = (it: ServiceDependency): string => `${it.service} ${it.condition} ${it.isRequired}`
+
 /**
  * Lists what a service waits for. An unchanged service waits for nothing, so its dependents wait in its place for
  * the changed services behind it.
@@ -43,7 +45,6 @@ export function dependenciesOf(pass: ReleasePass, entry: ReleaseEntry): ServiceD
   const listedBy = (it: ReleaseEntry): readonly ServiceDependency[] =>
     pass.read(it, 'Own')?.Dependencies ?? []
   const isUnchanged = ({ service }: ServiceDependency): boolean => !pass.entry(service)?.Action
-  const keyOf = (it: ServiceDependency): string => `${it.service} ${it.condition} ${it.isRequired}`
 
   const direct = listedBy(entry)
   const reached = new Map(direct.map((it) => [keyOf(it), it]))
@@ -90,8 +91,9 @@ export function advanceStopper(pass: ReleasePass, service: DeployMember): TurnSt
   )
 
   const state = worstOf(states)
-  if (state === 'met')
+  if (state === 'met') {
     withDeploy(pass.changeSet, service, { ...deploy, SinceMs: pass.changeSet.nowMs })
+  }
   return state
 }
 

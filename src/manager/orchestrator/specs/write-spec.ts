@@ -1,22 +1,15 @@
 // Gives a service another spec in a pass of the leader. The API has checked that spec, but a port, a network or
 // a secret may have gone since.
-import type { JobStatus, PortConfig, Service, ServiceDeploy, ServiceSpec } from '#model/docker.ts'
+import type { JobStatus, Service, ServiceDeploy, ServiceSpec } from '#model/docker.ts'
 import { isJob, jobStatusAfterChange, jobStatusAfterRotation } from '#model/jobs/job.ts'
-import { jsonEqual } from '#model/json-equal.ts'
-import { overlayIdsOf } from '#model/network.ts'
 import { publishPorts } from '#model/published-ports.ts'
-import { findRollbackObstacle, rollBack, type RollbackRequest } from '#model/rollback.ts'
-import {
-  asInactive,
-  serviceClaims,
-  servicesInStack,
-  stackOfService,
-  type ServiceView,
-} from '#model/service.ts'
+import { findRollbackObstacle } from '#model/rollback.ts'
+import { asInactive, serviceClaims, type ServiceView } from '#model/service.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { withHeldRoutes } from '../held-routes.ts'
 import { withMountsInEffect } from './changed-mounts.ts'
 import { continueUpdate } from './continue-update.ts'
+import { freedPortsFor, storeSpec } from './store-spec.ts'
 import { withSpec } from './with-spec.ts'
 
 /** How a spec is written. */
@@ -62,7 +55,7 @@ export function writeSpec(
     (changeSet.holderOf(claim) ?? service.id) !== service.id
   const taken = serviceClaims(body).find(isTaken)
   if (taken !== undefined) return `${taken} now belongs to another service`
-  store(changeSet, service, body)
+  storeSpec(changeSet, service, body)
   return null
 }
 
@@ -72,53 +65,13 @@ function jobStatusOf(
   { job, nowMs }: { readonly job: WriteOptions['job']; readonly nowMs: number },
 ): JobStatus | undefined {
   if (!isJob(spec.Mode)) return undefined
-  if (job === 'is-rotated' && current.JobStatus)
+  if (job === 'is-rotated' && current.JobStatus) {
     return jobStatusAfterRotation(spec, current.JobStatus)
+  }
 
   // The schedule of an inactive job begins anew.
   const before = current.Inactive ? { ...current, Spec: { ...spec, Labels: {} } } : current
   return jobStatusAfterChange(spec, before, { nowMs, startsNoRun: job === 'rests' })
-}
-
-/** Lists the ports that other services of the stack give up in this pass. */
-function freedPortsFor(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  spec: ServiceSpec,
-): PortConfig[] {
-  if (!spec.EndpointSpec?.Ports?.length) return []
-  return servicesInStack(changeSet.catalog, stackOfService(service) ?? '').flatMap((stored) => {
-    const { Ports: now = [] } = changeSet.service(stored.id)?.body.Endpoint ?? {}
-    const { Ports: before = [] } = stored.body.Endpoint
-    return now === before ? [] : before.filter((port) => !now.some((it) => jsonEqual(it, port)))
-  })
-}
-
-/**
- * Rolls a service back, by its `rollback_config`. Returns why that is not possible, or null.
- *
- * @param Deploy - The service's part in its release afterwards, unless it has failed there.
- */
-export function writeRollback(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  request: Pick<RollbackRequest, 'status' | 'isManual' | 'isUnproven' | 'target'>,
-  Deploy?: ServiceDeploy,
-): string | null {
-  const { catalog, random } = changeSet
-  const result = rollBack(service.body, {
-    ...request,
-    id: service.id,
-    catalog,
-    random,
-    holderOf: (claim) => changeSet.holderOf(claim),
-    freedPorts: request.target ? freedPortsFor(changeSet, service, request.target) : [],
-  })
-  if (result.kind === 'refused') return result.problem
-
-  const member = { ...result.body, ...(Deploy && { Deploy }) }
-  store(changeSet, service, withHeldRoutes(catalog, service, member))
-  return null
 }
 
 /** Takes a service out of the set that serves; see `Service.Inactive`. */
@@ -130,20 +83,5 @@ export function deactivate(
 ): void {
   const { Deploy: _former, ...body } = asInactive(service.body, reason)
   const SpecVersion = { Index: changeSet.catalog.index + 1 }
-  store(changeSet, service, { ...body, SpecVersion, ...(Deploy && { Deploy }) })
-}
-
-function store(changeSet: ChangeSet, service: ServiceView, body: Service): void {
-  // The write of a network makes its removal at the same time fail.
-  const joined = overlayIdsOf(body.Spec.TaskTemplate).filter(
-    (id) => !service.template.overlayIds.includes(id),
-  )
-  for (const id of joined) changeSet.allocator.retain(id)
-
-  const { IsImported } = service.body
-  changeSet.replaceService(
-    service,
-    { ...body, ...(IsImported && { IsImported }) },
-    serviceClaims(body),
-  )
+  storeSpec(changeSet, service, { ...body, SpecVersion, ...(Deploy && { Deploy }) })
 }
