@@ -123,7 +123,7 @@ test('while one service is busy, the unchanged ones are read only at the start a
   const input = JSON.stringify({ services: { ...idle, db: unplaceable } })
   let polls = 0
   const onSleep = (): void => {
-    if (++polls === 100) mesh.leaderAheadMs = 61_000
+    if (++polls === 250) mesh.leaderAheadMs = 61_000
   }
   assert.equal((await deploy(['--timeout=60s'], { input, onSleep })).code, 6)
   const sizes = await Promise.all(listing.mock.calls.map(async (it) => (await it.result)?.length))
