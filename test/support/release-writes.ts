@@ -15,13 +15,13 @@ import { checkReleasedSpec, type HandlerState } from './api-writes.ts'
 const caller = { kind: 'local' } as const
 
 /** A service of a deploy's files. Without `Spec`, it stays as it is. */
-export type DeployedService = Pick<RequestedService, 'Name'> & Partial<RequestedService>
+export type WrittenService = Pick<RequestedService, 'Name'> & Partial<RequestedService>
 
 /** Returns the transactions of `POST /mesh/releases/{stack}`. */
 export function deployStack(
   { view, nowMs, random }: HandlerState,
   stack: string,
-  services: readonly DeployedService[],
+  services: readonly WrittenService[],
   options: Partial<Omit<DeployRequest, 'Services'>> = {},
 ): ReleaseWrite {
   const request = { view, nowMs, random, caller, stack }

@@ -12,7 +12,7 @@ import { drawTicket } from '#model/cluster/stack-ticket.ts'
 import { beginRollback } from '#model/data-rollback.ts'
 import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { findRemovedImage } from '#model/images/released-images.ts'
-import type { RollbackRequest } from '#model/responses/releases.ts'
+import type { StackRollbackRequest } from '#model/responses/releases.ts'
 import { isUnfinished, releaseIdOf, type Release } from '#model/releases/release.ts'
 import {
   findRestorePointFor,
@@ -118,7 +118,7 @@ export const rollBackStack: ApiHandler<'POST /mesh/releases/{}/rollback'> = asyn
  */
 export function writeRollback(
   request: ReleaseRequest,
-  { To, HasData, ...confirmed }: RollbackRequest,
+  { To, HasData, ...confirmed }: StackRollbackRequest,
 ): ReleaseWrite {
   const {
     view: { catalog },

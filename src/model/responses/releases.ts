@@ -103,6 +103,6 @@ export interface RollbackPlan {
 }
 
 /** A rollback whose plan a person has seen. It is refused if a release or the restore point has changed since. */
-export interface RollbackRequest extends RollbackChoice, Pick<RollbackPlan, 'Newest'> {
+export interface StackRollbackRequest extends RollbackChoice, Pick<RollbackPlan, 'Newest'> {
   readonly RestorePoint?: string | undefined
 }

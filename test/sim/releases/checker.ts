@@ -24,11 +24,11 @@ import {
   stateOfService,
   stateOfSet,
   stateOfSpec,
-  type ServiceState,
+  type SimulatedState,
   type StackState,
 } from './stack-state.ts'
 
-type Part = keyof ServiceState
+type Part = keyof SimulatedState
 
 /** What a command means by one of its transactions. */
 export type Intent =
@@ -57,7 +57,7 @@ interface OtherWrite {
   /** The catalog's index when its author read the service, and when it was committed. */
   readonly readIndex: number
   readonly index: number
-  readonly state: Partial<ServiceState>
+  readonly state: Partial<SimulatedState>
 }
 
 /** A release as it was stored. */
@@ -125,7 +125,7 @@ export class ReleaseChecker {
     const [former, service] = [before, after].map((catalog) => serviceByName(catalog, name))
     if (part === 'none') return
 
-    let state: Partial<ServiceState> = stateOfService(service)
+    let state: Partial<SimulatedState> = stateOfService(service)
     if (part !== 'all' && former && service) {
       // A stop counts for an inactive service too, although that is stopped already.
       const [old, value] = [former, service].map(({ body }) => stateOfSpec(body.Spec)[part])
@@ -309,7 +309,7 @@ export class ReleaseChecker {
   }
 
   /** The last write by hand wins. One that has overlapped the release's own request may count as earlier or later. */
-  #allowedValuesOf(release: Release, name: string, part: Part, inSet: ServiceState): unknown[] {
+  #allowedValuesOf(release: Release, name: string, part: Part, inSet: SimulatedState): unknown[] {
     const storedIndex = this.#storedOf(release)?.index ?? 0
     const staged = part === 'secret' && release.State === 'succeeded' ? release.Staged : undefined
     const versions = part === 'secret' ? (this.#rotations.get(release.Stack) ?? []) : []

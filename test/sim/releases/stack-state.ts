@@ -9,7 +9,7 @@ import { readSet } from '#model/releases/rollback-target.ts'
 import { portClaim, servicesInStack, type ServiceView } from '#model/service.ts'
 
 /** The parts of a service that change independently. */
-export interface ServiceState {
+export interface SimulatedState {
   /** Its image, arguments, route, ports and schedule. */
   readonly version: string
   readonly replicas: number | undefined
@@ -19,7 +19,7 @@ export interface ServiceState {
 }
 
 /** The state of a service outside the set that serves. */
-export const absent: ServiceState = {
+export const absent: SimulatedState = {
   version: 'absent',
   replicas: undefined,
   isStopped: false,
@@ -30,7 +30,7 @@ const portsOf = ({ EndpointSpec }: ServiceSpec): number[] =>
   (EndpointSpec?.Ports ?? []).map(({ PublishedPort = 0 }) => PublishedPort)
 
 /** Reduces a spec. */
-export function stateOfSpec(spec: ServiceSpec): ServiceState {
+export function stateOfSpec(spec: ServiceSpec): SimulatedState {
   const { Image, Args = [], Secrets } = spec.TaskTemplate.ContainerSpec
   const { 'mesh.route': route = [], 'mesh.job.schedule': schedule = [] } = spec.Labels ?? {}
   return {
@@ -42,11 +42,11 @@ export function stateOfSpec(spec: ServiceSpec): ServiceState {
 }
 
 /** Reduces a service of the catalog. */
-export const stateOfService = (service: ServiceView | undefined): ServiceState =>
+export const stateOfService = (service: ServiceView | undefined): SimulatedState =>
   service && service.body.Inactive === undefined ? stateOfSpec(service.body.Spec) : absent
 
 /** By name: the services of a set. */
-export type StackState = ReadonlyMap<string, ServiceState>
+export type StackState = ReadonlyMap<string, SimulatedState>
 
 /** Reduces the services of a stack that serve. */
 export const servingStateOf = (catalog: CatalogReader, stack: string): StackState =>

@@ -85,7 +85,12 @@ export async function deployStack(
   if (flags.isOn('detach') === true) return
 
   const names = stack.services.map(({ spec }) => spec.Name)
-  const rollout = { stack: stack.name, number: stored.Number, names, isRollback: false }
+  const rollBack = async (data: boolean): Promise<void> => {
+    const { rollBackStack } = await import('./rollback.ts')
+    const { isQuiet: quiet, acceptedRisks: accept = [] } = wait
+    await rollBackStack(session, stack.name, { data, yes: true, quiet, accept })
+  }
+  const rollout = { stack: stack.name, number: stored.Number, names, isRollback: false, rollBack }
   const { waits } = await watchRollout(session, rollout, wait)
   if (wait.isQuiet) return
 

@@ -8,7 +8,6 @@ import {
   readStackRestorePoint,
 } from '../../api-client/restore-point.ts'
 import { hasRouteLabels } from '../output/service-urls.ts'
-import type { WaitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
@@ -24,6 +23,9 @@ export function returnedError(
   const hint = [failure.text.hint, data].filter(Boolean).join('. ')
   return new CommandError(exitCodes.rolledBack, { ...failure.text, hint })
 }
+
+/** Rolls a stack back without a question, and waits for that. */
+export type RollBack = (hasData: boolean) => Promise<void>
 
 /** A release that waits for a decision about the data of one service. */
 interface PausedDeploy {
@@ -41,7 +43,7 @@ interface PausedDeploy {
 export async function decidePausedDeploy(
   session: Session,
   { release, paused, why }: PausedDeploy,
-  options: WaitOptions,
+  rollBack: RollBack | undefined,
 ): Promise<CommandError> {
   const { client, io } = session
   const { Stack: stack } = release
@@ -52,7 +54,7 @@ export async function decidePausedDeploy(
 
   // Some CI runners give a job a terminal, and standard input has ended if the file came from there.
   const isAttended = io.isTerminal && !io.env['CI'] && !io.input().readableEnded
-  const choice = isAttended ? await ask(session, what, data) : null
+  const choice = isAttended && rollBack ? await ask(session, what, data) : null
   if (choice === null) {
     const service = await client.call('GET /services/{}', paused.Name).catch(() => null)
     return new CommandError(exitCodes.error, {
@@ -62,9 +64,7 @@ export async function decidePausedDeploy(
     })
   }
 
-  const { rollBackStack } = await import('./rollback.ts')
-  const { isQuiet: quiet, acceptedRisks: accept = [] } = options
-  await rollBackStack(session, stack, { data: choice === 'data', yes: true, quiet, accept })
+  await rollBack?.(choice === 'data')
   return new CommandError(exitCodes.rolledBack, { what: `stack ${stack} was rolled back`, why })
 }
 

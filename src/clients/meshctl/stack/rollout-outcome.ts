@@ -13,7 +13,7 @@ import { throwIfFailed, type ServiceWait } from '../rollout/service-wait.ts'
 import type { WaitOptions } from '../rollout/wait.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
-import { decidePausedDeploy, returnedError } from './failed-deploy.ts'
+import { decidePausedDeploy, returnedError, type RollBack } from './failed-deploy.ts'
 import { abortError } from './restore-point-lines.ts'
 
 /** A service that a command waits for. */
@@ -32,6 +32,7 @@ interface RolloutOutcome {
   readonly release: ReleaseProgress | null
   readonly services: readonly WatchedService[]
   readonly routes: RouteWatch
+  readonly rollBack: RollBack | undefined
 }
 
 const waitsOf = (services: readonly WatchedService[]): ServiceWait[] =>
@@ -53,7 +54,7 @@ export async function reportOutcome(
   outcome: RolloutOutcome,
   options: WaitOptions,
 ): Promise<void> {
-  const { stack, release, services, routes } = outcome
+  const { stack, release, services, routes, rollBack } = outcome
   if (release?.State === 'replaced' || release?.IsNewest === false) throw replacedError(release)
 
   // Its visitors wait for the answer.
@@ -84,7 +85,7 @@ export async function reportOutcome(
     throw await decidePausedDeploy(
       session,
       { release, paused, why: why ? `${what}: ${why}` : what },
-      options,
+      rollBack,
     )
   }
 

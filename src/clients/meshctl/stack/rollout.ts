@@ -9,6 +9,7 @@ import { haveEnded, ServiceWait } from '../rollout/service-wait.ts'
 import { maxOvertimeMs, nullIfTransient, pollUntil, type WaitOptions } from '../rollout/wait.ts'
 import type { Session } from '../session/session.ts'
 import { RestorePointLines } from './restore-point-lines.ts'
+import type { RollBack } from './failed-deploy.ts'
 import { reportOutcome, type WatchedService } from './rollout-outcome.ts'
 import { StackWaitView, type RolloutRow } from './rollout-view.ts'
 
@@ -19,6 +20,8 @@ export interface Rollout {
   /** The names of the services that must run at the end. */
   readonly names: readonly string[]
   readonly isRollback: boolean
+  /** Present if a person may answer a pause with a rollback. */
+  readonly rollBack?: RollBack
 }
 
 /** What a wait has seen by its end. */
@@ -98,7 +101,8 @@ class RolloutWatch {
     const release = this.#release
     const hasFailure = this.#waits.some(({ failure }) => failure?.kind === 'timed-out')
     if (this.#isOpen && !hasFailure) throw this.#stoppedError(exitCodes.notConverged)
-    const outcome = { stack: this.#rollout.stack, release, services: this.#services, routes }
+    const { stack, rollBack } = this.#rollout
+    const outcome = { stack, release, services: this.#services, routes, rollBack }
     await reportOutcome(this.#session, outcome, this.#options)
     return { release, waits: this.#waits }
   }

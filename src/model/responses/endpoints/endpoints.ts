@@ -169,7 +169,7 @@ export interface Endpoints extends DataEndpoints {
     response: releases.RollbackPlan
   }
   'POST /mesh/releases/{}/rollback': {
-    body: releases.RollbackRequest
+    body: releases.StackRollbackRequest
     response: releases.StoredRelease
   }
   'POST /mesh/services/validate': { body: requests.ServiceValidation; response: EmptyResult }

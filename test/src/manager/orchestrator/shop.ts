@@ -12,7 +12,7 @@ import { comparedMembersOf } from '#model/service-deploy.ts'
 import { serviceByName, withStopped } from '#model/service.ts'
 import type { TaskView } from '#model/task.ts'
 import { homesOf, restorePointOf, type RestorePoint } from '#model/volumes/restore-point.ts'
-import { deployStack, rollBackStack, type DeployedService } from '#test/support/release-writes.ts'
+import { deployStack, rollBackStack, type WrittenService } from '#test/support/release-writes.ts'
 import { HomeCluster, volumeMount } from '../homes/home-cluster.ts'
 
 export const Labels = { [namespaceLabel]: 'shop' }
@@ -25,7 +25,7 @@ type Versions = Readonly<Record<string, string | ServiceSpec>>
 /** What a deploy has besides its specs. */
 export interface ReleaseOptions extends Partial<Omit<DeployRequest, 'Services'>> {
   /** By the name of a service: the rest of its part in the request. One without a version stays as it is. */
-  readonly terms?: Readonly<Record<string, Partial<DeployedService>>>
+  readonly terms?: Readonly<Record<string, Partial<WrittenService>>>
 }
 
 /** Returns the terms of a service that starts once others are healthy. */

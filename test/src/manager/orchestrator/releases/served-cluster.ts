@@ -46,12 +46,12 @@ export class ServedCluster extends HomeCluster {
 }
 
 /** How a command has ended. It has no exit code if it was killed. */
-export type CommandResult = Omit<MeshctlResult, 'code'> & { readonly code: number | null }
+export type CommandEnd = Omit<MeshctlResult, 'code'> & { readonly code: number | null }
 
 /** The API of a `ServedCluster`, and the means to run meshctl against it. */
 export interface Manager extends AsyncDisposable, Pick<ApiServer, 'call'> {
   /** @param maxWrites - The command is killed once the cluster has committed so many of its transactions. */
-  run(args: readonly string[], maxWrites?: number): Promise<CommandResult>
+  run(args: readonly string[], maxWrites?: number): Promise<CommandEnd>
 }
 
 /**
@@ -84,7 +84,7 @@ export async function startManager(cluster: ServedCluster, directory: string): P
   }
   const server = await startApi({ node, view: () => cluster.view, clock })
 
-  async function run(args: readonly string[], maxWrites = Infinity): Promise<CommandResult> {
+  async function run(args: readonly string[], maxWrites = Infinity): Promise<CommandEnd> {
     const lastWrite = writes + maxWrites
     const isKilled = (): boolean => writes >= lastWrite
     const socketPath = join(directory, 'meshctl.sock')
