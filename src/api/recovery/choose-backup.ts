@@ -1,10 +1,9 @@
 // Finds the backup that a restore uses. A worker can add snapshots, so one that the catalog does not list is
 // chosen only by its id, or after a recovery, when the list is older than the volume's last backups.
 import * as z from 'zod'
-import { compareFlaws, type BackupFlaws } from '#model/backup/flaws.ts'
 import { epochOfFolder, folderOf, isShrunken, repositoriesOf } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
-import { describeShrinkage, isMostlyLost, withSizeCheck } from '#model/backup/size-check.ts'
+import { describeShrinkage, withSizeCheck, type ShrunkenRun } from '#model/backup/size-check.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { humanBytes } from '#model/formats/units.ts'
@@ -54,6 +53,11 @@ interface Listing extends BackupListing {
   readonly runs: ReadonlyMap<Backup, ListedRun>
 }
 
+/** The backup that one repository offers. */
+interface Candidate extends Listing {
+  readonly backup: Backup
+}
+
 /** The schema of a snapshot's id. */
 export const snapshotId = z.string().regex(/^[\da-f]{8,64}$/)
 
@@ -77,9 +81,13 @@ export function matchesAt({ ID, AtMs }: Backup, at: string | undefined): boolean
 }
 
 /** Whether `--at` names this very backup, by its id or by its time. */
-function isNamedBy(backup: Backup, at: string | undefined): boolean {
-  if (at === undefined || !matchesAt(backup, at)) return false
-  return backup.AtMs >= (parseRfc3339(at) ?? 0)
+export function isNamedBy(
+  { Snapshot, TakenAt }: Pick<ChosenBackup, 'Snapshot' | 'TakenAt'>,
+  at: string | undefined,
+): boolean {
+  const AtMs = Date.parse(TakenAt)
+  if (at === undefined || !matchesAt({ ID: Snapshot, AtMs }, at)) return false
+  return AtMs >= (parseRfc3339(at) ?? 0)
 }
 
 /** Whether a backup stands alone, or belongs to a run that its target has in full. */
@@ -97,29 +105,29 @@ const judgedWith = (
   { together }: BackupQuery,
 ): readonly RunMember[] => (together && listing.runs.get(backup)?.members) ?? [{ backup, listing }]
 
-const hasLostData = (members: readonly RunMember[]): boolean =>
-  isMostlyLost(members.map(({ backup }) => backup))
+/** Whether the target has answered for a backup, and for those that are restored with it. */
+const isAnswered = (members: readonly RunMember[]): boolean =>
+  members.every(({ backup, listing }) => !listing.errors.has(folderOf(listing.repository, backup)))
 
-/** Returns the flaws of a backup's data. A loss of size is none if `--at` names the backup. */
-const dataFlawsOf = (listing: Listing, backup: Backup, query: BackupQuery): BackupFlaws => ({
-  isPartial: query.together !== undefined && !isComplete(listing, backup),
-  isShrunken: hasLostData(judgedWith(listing, backup, query)) && !isNamedBy(backup, query.At),
-})
-
-/** Returns the flaws that count between targets, beside those of the data. */
-function targetFlawsOf(listing: Listing, backup: Backup, query: BackupQuery): BackupFlaws {
-  const members = judgedWith(listing, backup, query)
-  return {
-    isUnanswered: members.some((it) =>
-      it.listing.errors.has(folderOf(it.listing.repository, it.backup)),
-    ),
-    isDoubted: members.some((it) => doubtAbout(it.backup, it.listing) !== undefined),
-  }
+/** Narrows candidates to those that pass a test, unless none does. */
+function preferring<T>(candidates: readonly T[], test: (candidate: T) => boolean): readonly T[] {
+  const passing = candidates.filter(test)
+  return passing.length > 0 ? passing : candidates
 }
+
+/** Whether a backup has all that is restored with it. */
+const isWhole = (listing: Listing, backup: Backup, { together }: BackupQuery): boolean =>
+  together === undefined || isComplete(listing, backup)
+
+/** Whether a download passes over a dump for its size. It replaces no data, so it need not ask. */
+const isSkippedDump = (backup: Backup, { isDump, At }: BackupQuery): boolean =>
+  isDump === true &&
+  isShrunken(backup) &&
+  !isNamedBy({ Snapshot: backup.ID, TakenAt: formatRfc3339(backup.AtMs) }, At)
 
 const isById = ({ At }: BackupQuery): boolean => At !== undefined && parseRfc3339(At) === null
 
-/** Returns the newest matching backup with the fewest flaws that may be used, and a newer snapshot that may not. */
+/** Returns the newest matching backup that may be used, and a newer snapshot that may not. */
 function pick(
   listing: Listing,
   matches: (backup: Backup) => boolean,
@@ -127,9 +135,7 @@ function pick(
 ): { readonly backup: Backup | undefined; readonly passedOver: Backup | undefined } {
   const { repository, backups, unlisted } = listing
   const firstGood = (some: readonly Backup[]): Backup | undefined =>
-    some
-      .map((backup) => ({ backup, flaws: dataFlawsOf(listing, backup, query) }))
-      .toSorted((a, b) => compareFlaws(a.flaws, b.flaws))[0]?.backup
+    preferring(some, (it) => isWhole(listing, it, query) && !isSkippedDump(it, query))[0]
 
   const listed = firstGood(backups.filter(matches))
   // The order in the catalog does not depend on a clock.
@@ -186,33 +192,29 @@ function explainIncompleteRun(
   ]
 }
 
-/** Says how to select a backup. The volumes that are restored together share only its time. */
-const adviseSelecting = ({ ID, AtMs }: Backup, { together }: BackupQuery, what: string): string =>
-  together ? `\`volume restore\` takes ${what} with ${atFlag(AtMs)}` : `--at ${ID} selects ${what}`
+/** Describes the run of the chosen backup if it has a shrunken one, with the last run that has none. */
+function shrunkenRunOf(
+  chosen: Candidate,
+  listings: readonly Listing[],
+  query: BackupQuery,
+): ShrunkenRun | undefined {
+  const lossesOf = (listing: Listing, backup: Backup): string[] =>
+    judgedWith(listing, backup, query)
+      .filter((it) => isShrunken(it.backup))
+      .map((it) => `${it.listing.repository.Volume?.Name} has only ${describeShrinkage(it.backup)}`)
+  const Losses = lossesOf(chosen, chosen.backup)
+  if (Losses.length === 0) return undefined
 
-/** Says why a newer backup was passed over for its size. The volumes of a run get the same text. */
-function explainLoss(members: readonly RunMember[], subject: string, query: BackupQuery): string {
-  const [{ backup, listing }] = members
-    .filter((it) => isShrunken(it.backup))
-    .toSorted((a, b) => (b.backup.ShrunkFromBytes ?? 0) - (a.backup.ShrunkFromBytes ?? 0)) as [
-    RunMember,
-  ]
-  const { Target, Volume } = listing.repository
-  const fact =
-    members.length === 1
-      ? `${subject} is newer, but`
-      : `the run of ${formatRfc3339(backup.AtMs)} on ${Target} is newer, but ${Volume?.Name}`
-  return `${fact} has only ${describeShrinkage(backup)}; ${adviseSelecting(backup, query, 'it')}`
-}
-
-/** Returns a warning if the chosen backup is shrunken. It offers the last complete run in which that volume was not. */
-function explainShrunken(chosen: Backup, listing: Listing, query: BackupQuery): string[] {
-  if (!isShrunken(chosen)) return []
-  const large = listing.backups.find(
-    (it) => it.AtMs < chosen.AtMs && !isShrunken(it) && isComplete(listing, it),
-  )
-  const offer = query.together && large && adviseSelecting(large, query, 'the run before that')
-  return [`backup ${chosen.ID} has only ${describeShrinkage(chosen)}${offer ? `; ${offer}` : ''}`]
+  const { AtMs } = chosen.backup
+  const earlier = listings
+    .filter(({ repository }) => repository.Volume?.ID === chosen.repository.Volume?.ID)
+    .flatMap((listing) =>
+      listing.backups.filter(
+        (it) => it.AtMs < AtMs && isComplete(listing, it) && lossesOf(listing, it).length === 0,
+      ),
+    )
+  const times = earlier.map((it) => it.AtMs)
+  return { Losses, AtMs, ...(times.length > 0 && { EarlierAtMs: Math.max(...times) }) }
 }
 
 /**
@@ -238,9 +240,9 @@ function explainNewer(chosen: Backup, listings: readonly Listing[], query: Backu
           const text = `${subject} is newer, and has the files, because the service had no task then`
           return { it, reason: 'files', text }
         }
-        const members = judgedWith(listing, it, query)
-        if (!hasLostData(members)) return []
-        return { it, reason: 'shrunken', text: explainLoss(members, subject, query) }
+        if (!isSkippedDump(it, query)) return []
+        const text = `${subject} is newer, but has only ${describeShrinkage(it)}; --at ${it.ID} selects it`
+        return { it, reason: 'shrunken', text }
       })
   })
 
@@ -306,7 +308,30 @@ function adviseWithoutMatch(
 }
 
 /**
- * Chooses the newest of the matching backups that `compareFlaws` prefers.
+ * Chooses among the repositories' backups. It takes the newest, unless only an older one is the volume's own,
+ * is of a complete run, is on a target that answers, or has not failed a trial restore.
+ */
+function chooseCandidate(
+  candidates: readonly Candidate[],
+  isOwn: (repository: BackupRepository) => boolean,
+  query: BackupQuery,
+): Candidate | undefined {
+  const membersOf = (it: Candidate) => judgedWith(it, it.backup, query)
+  const own = preferring(candidates, ({ repository }) => isOwn(repository))
+  const whole = preferring(
+    own,
+    (it) => isWhole(it, it.backup, query) && !isSkippedDump(it.backup, query),
+  )
+  const answered = preferring(whole, (it) => isAnswered(membersOf(it)))
+  const trusted = preferring(answered, (it) =>
+    membersOf(it).every(({ backup, listing }) => doubtAbout(backup, listing) === undefined),
+  )
+  return trusted.toSorted((a, b) => b.backup.AtMs - a.backup.AtMs)[0]
+}
+
+/**
+ * Chooses the newest of the matching backups that can be restored. Sizes decide nothing, because they cannot tell
+ * an emptied database from an emptied queue.
  *
  * @throws ApiError 404 if there is none, 409 if an empty one would hide that of an earlier volume, or 503 if that is not known.
  */
@@ -318,6 +343,8 @@ export async function chooseBackup(
 ): Promise<{
   readonly backup: ChosenBackup
   readonly warnings: readonly string[]
+  /** Present also if the query names that run. */
+  readonly shrunkenRun: ShrunkenRun | undefined
   /** Why the target could not confirm that it has the backup. */
   readonly readError: NodeError | undefined
 }> {
@@ -344,19 +371,11 @@ export async function chooseBackup(
   const isChoosable = (it: Backup): boolean => matches(it) && !later.has(it)
   const picks = listings.map((listing) => ({ ...listing, ...pick(listing, isChoosable, query) }))
 
-  const [best] = picks
-    .flatMap(({ backup, ...listing }) => {
-      if (backup === undefined) return []
-      const isOwn =
-        listing.repository.Volume?.ID === owner.id || beside.includes(listing.repository)
-      const flaws: BackupFlaws = {
-        isOfEarlierVolume: !isOwn,
-        ...dataFlawsOf(listing, backup, query),
-        ...targetFlawsOf(listing, backup, query),
-      }
-      return { ...listing, backup, flaws }
-    })
-    .toSorted((a, b) => compareFlaws(a.flaws, b.flaws) || b.backup.AtMs - a.backup.AtMs)
+  const best = chooseCandidate(
+    picks.flatMap(({ backup, ...listing }) => (backup ? { ...listing, backup } : [])),
+    (it) => it.Volume?.ID === owner.id || beside.includes(it),
+    query,
+  )
 
   const warnings = picks.flatMap(({ repository: { Target: on }, errors, passedOver }) => [
     ...new Set(
@@ -428,7 +447,8 @@ export async function chooseBackup(
   }
   warnings.push(...explainIncompleteRun(owner, backup, later))
   if (doubt !== undefined) warnings.push(doubt)
-  warnings.push(...explainShrunken(backup, best, query), ...explainNewer(backup, listings, query))
+  if (isShrunken(backup)) warnings.push(`backup ${backup.ID} has only ${describeShrinkage(backup)}`)
+  warnings.push(...explainNewer(backup, listings, query))
   if (!repository.Backups.includes(backup)) {
     warnings.push(
       `no manager has a record of backup ${backup.ID}, so its time and content are as its node stated them`,
@@ -454,6 +474,7 @@ export async function chooseBackup(
       ...(backup.Bytes !== undefined && { Bytes: backup.Bytes }),
     },
     warnings,
+    shrunkenRun: shrunkenRunOf(best, listings, query),
     readError: best.errors.get(folderOf(repository, backup)),
   }
 }

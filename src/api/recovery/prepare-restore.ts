@@ -7,6 +7,7 @@ import {
   type ChangedImage,
 } from '#model/backup/image-sets.ts'
 import { hasFolder, repositoriesOf, type ImageSet } from '#model/backup/repository.ts'
+import { mergeShrunkenRuns, type ShrunkenRun } from '#model/backup/size-check.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -32,6 +33,7 @@ import {
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { nameOfNode } from '../volumes/lookup.ts'
+import { isNamedBy } from './choose-backup.ts'
 import {
   destinationOf,
   findMisfit,
@@ -86,10 +88,13 @@ export function prepareRestore(
 
   const Backups = sources.flatMap((it) => (it.kind === 'backup' ? it.backup : []))
   const ChangedImages = scope.isRenamed ? [] : changedImagesSince(view, sources)
+  const isRunNamed = Backups.some((it) => isNamedBy(it, wanted.From ?? wanted.At))
+  const shrunken = isRunNamed ? undefined : shrunkenRunIn(sources)
   const Now = formatRfc3339(clock.nowMs())
   const plan = {
     Backups,
     ...(ChangedImages.length > 0 && { ChangedImages }),
+    ...(shrunken && { ShrunkenRun: shrunken }),
     Copies: sources.flatMap((it) =>
       it.kind === 'copy' ? { ...it.copy, Volume: it.owner.name } : [],
     ),
@@ -119,6 +124,9 @@ export function prepareRestore(
       : group.volumes.map((volume) => [volume, adopt(volume, sourceOf(volume), node)] as const)
   return { plan, bodies }
 }
+
+const shrunkenRunIn = (sources: readonly RestoreSource[]): ShrunkenRun | undefined =>
+  mergeShrunkenRuns(sources.flatMap((it) => (it.kind === 'backup' && it.shrunkenRun) || []))
 
 /** Warns if the new home has another member of the same service. */
 function warnOfOtherMember(view: ClusterView, { group }: RestoreScope, node: NodeView): string[] {

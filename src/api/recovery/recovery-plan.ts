@@ -2,8 +2,7 @@
 import type { CatalogReader, Change, NewObject } from '#mesh/catalog/types.ts'
 import { certificatesIn, parseS3Credentials } from '#model/backup/address.ts'
 import { backupsOfCompleteRuns } from '#model/backup/complete-runs.ts'
-import { epochFolder, foldersOf, lastBackupOf, repositoryKind } from '#model/backup/repository.ts'
-import { isMostlyLost } from '#model/backup/size-check.ts'
+import { epochFolder, foldersOf, isShrunken, repositoryKind } from '#model/backup/repository.ts'
 import {
   backupTargetByName,
   backupTargetsOf,
@@ -248,32 +247,32 @@ export function planLabels(catalog: CatalogReader, formerNodes: readonly FormerN
 }
 
 /**
- * Returns the time of the backup that each volume can count on, by its id. An operator gives up the lost cluster
+ * Describes the backup that each volume can count on, by its id. An operator gives up the lost cluster
  * on these times, so they leave out the runs that a restore passes over, and the targets on lost machines.
  *
  * @param reached - The name of the target that the recovery reads.
  * @param isAtHand - Whether the recovery has the disk of a node of the lost cluster.
  */
-export function backupTimesOf(
+export function lastBackupsOf(
   snapshot: ClusterSnapshot,
   reached: string,
   isAtHand: (node: string) => boolean,
-): Map<string | undefined, string | undefined> {
+): Map<string | undefined, Pick<LostVolume, 'BackupAt' | 'HasShrunkenRun'>> {
   const readable = bodiesOf(snapshot, targetKind)
     .filter(({ Name, StoreNode }) => Name === reached || !StoreNode || isAtHand(StoreNode))
     .map(({ Name }) => Name)
   const all = bodiesOf(snapshot, repositoryKind).filter(({ Target }) => readable.includes(Target))
-  const runs = Map.groupBy(backupsOfCompleteRuns(all), (it) => it.Run?.ID ?? it)
-  const good = new Set([...runs.values()].filter((run) => !isMostlyLost(run)).flat())
+  const complete = backupsOfCompleteRuns(all)
+  const runs = Map.groupBy(complete, (it) => it.Run?.ID ?? it)
 
   return new Map(
     [...Map.groupBy(all, ({ Volume }) => Volume?.ID)].map(([id, repositories]) => {
-      const ofGoodRuns = repositories.map((it) => ({
-        ...it,
-        Backups: it.Backups.filter((backup) => good.has(backup)),
-      }))
-      const backup = lastBackupOf(ofGoodRuns) ?? lastBackupOf(repositories)
-      return [id, backup && formatRfc3339(backup.AtMs)]
+      const backups = repositories.flatMap(({ Backups }) => Backups).sort((a, b) => b.AtMs - a.AtMs)
+      const backup = backups.find((it) => complete.has(it)) ?? backups[0]
+      if (backup === undefined) return [id, {}]
+      const run = runs.get(backup.Run?.ID ?? backup) ?? [backup]
+      const BackupAt = formatRfc3339(backup.AtMs)
+      return [id, { BackupAt, ...(run.some(isShrunken) && { HasShrunkenRun: true as const }) }]
     }),
   )
 }
@@ -287,16 +286,15 @@ export function lostVolumesOf(
 ): LostVolume[] {
   const { catalog } = view
   const successorOf = (node: string | null) => formerNodes.find(({ id }) => id === node)?.successor
-  const times = backupTimesOf(snapshot, target, (node) => successorOf(node) !== undefined)
+  const backups = lastBackupsOf(snapshot, target, (node) => successorOf(node) !== undefined)
   return objectsOf(snapshot, 'volume').flatMap((saved) => {
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []
     const successor = successorOf(volume.Home)
     const survivor = survivorOf(view, saved.id, { ...volume, IsRestored: true })
-    const BackupAt = times.get(saved.id)
     return {
       ID: saved.id,
-      ...(BackupAt && { BackupAt }),
+      ...backups.get(saved.id),
       Name: volume.Name,
       ...(successor && { NodeID: successor.id }),
       ...(survivor && { FoundOn: survivor.node.name }),

@@ -17,7 +17,7 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { conflict, notFound } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
-import { chooseBackup, timeOrId } from './choose-backup.ts'
+import { chooseBackup, isNamedBy, timeOrId } from './choose-backup.ts'
 
 const text = z.string().min(1).max(300)
 
@@ -52,7 +52,11 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
     if (source === undefined) throw notFound('included mount', wanted.Name)
 
     const owner = { id: null, name: wanted.Name }
-    const { backup: Backup, warnings } = await chooseBackup(context, view, owner, wanted)
+    const {
+      backup: Backup,
+      warnings,
+      shrunkenRun,
+    } = await chooseBackup(context, view, owner, wanted)
     const repository = named.find(
       (it) => it.Target === Backup.Target && hasFolder(it, Backup.Repository),
     )
@@ -71,6 +75,7 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
     requireUnkept(view, Into, node, wanted)
     const planned = {
       Backup,
+      ...(shrunkenRun && !isNamedBy(Backup, wanted.At) && { ShrunkenRun: shrunkenRun }),
       Repository: repository.Name,
       Into,
       Node: node.name,

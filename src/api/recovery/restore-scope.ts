@@ -3,6 +3,7 @@ import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { scratchTransferPass } from '#manager/orchestrator/dry-run/dry-run.ts'
 import { checkDestination, pickDestination } from '#manager/transfers/destination.ts'
 import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
+import type { ShrunkenRun } from '#model/backup/size-check.ts'
 import { listOf } from '#model/formats/words.ts'
 import { nodeById, nodesOf, type NodeView } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -33,6 +34,7 @@ export type RestoreSource = { readonly owner: VolumeView } & (
   | {
       readonly kind: 'backup'
       readonly backup: ChosenBackup
+      readonly shrunkenRun?: ShrunkenRun | undefined
       readonly readError?: NodeError | undefined
     }
   | { readonly kind: 'copy'; readonly copy: VolumeCopy }

@@ -1,6 +1,6 @@
 // Which copy each volume of a restore receives. The volumes of one task get copies of the same instant.
 import type { NodeId } from '#mesh/base/ids.ts'
-import { hasFolder, isShrunken } from '#model/backup/repository.ts'
+import { hasFolder } from '#model/backup/repository.ts'
 import { listOf } from '#model/formats/words.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -12,13 +12,7 @@ import {
   fallbacksOf,
   isNewerThan,
 } from '#model/volumes/advice.ts'
-import {
-  findCommonRun,
-  findPartner,
-  isOfRun,
-  readableBackups,
-  sameRunMs,
-} from '#model/volumes/common-run.ts'
+import { findCommonRun, readableBackups, sameRunMs } from '#model/volumes/common-run.ts'
 import { listCopies, repositoriesFor, timeOf, type VolumeCopy } from '#model/volumes/copies.ts'
 import { dataFolder, setAsideAtMs } from '#model/volumes/folders.ts'
 import { findServiceWithPartner } from '#model/volumes/members.ts'
@@ -196,22 +190,10 @@ async function chooseBackups(
   const isById = snapshotId.safeParse(filter.At).success
   const backupsOf = (owner: VolumeView) => readableBackups(view, owner, filter.Target)
 
-  /**
-   * Chooses a backup for each of `volumes`.
-   *
-   * @param runMs - A shrunken backup of that run is named by its own time, because a later one passes
-   *   over it.
-   */
-  const choose = async (volumes: readonly VolumeView[], At: string | undefined, runMs?: number) => {
-    const run = runMs === undefined ? undefined : backupsOf(named).find((it) => isOfRun(it, runMs))
+  const choose = async (volumes: readonly VolumeView[], At: string | undefined) => {
     const chosen: ChosenSources[] = []
     for (const owner of volumes) {
-      const backups = backupsOf(owner)
-      const paired =
-        run && (isById ? backups.find((it) => isOfRun(it, run.AtMs)) : findPartner(run, backups))
-      const isNamed = paired !== undefined && (isById || isShrunken(paired))
-      const wanted = { ...filter, At: isNamed ? formatRfc3339(paired.AtMs) : At }
-      chosen.push(await chooseOne(context, view, owners, owner, wanted))
+      chosen.push(await chooseOne(context, view, owners, owner, { ...filter, At }))
     }
     return merge(chosen)
   }
@@ -219,7 +201,7 @@ async function chooseBackups(
   const first = await choose([named], filter.At)
   const [namedAtMs = 0] = timesOf(first)
   const othersAt = isById ? endOfRun(namedAtMs) : filter.At
-  const newest = merge([first, await choose(others, othersAt, namedAtMs)])
+  const newest = merge([first, await choose(others, othersAt)])
   const times = timesOf(newest)
   const oldestMs = Math.min(...times)
   if (times.every((atMs) => atMs - oldestMs <= sameRunMs)) return newest
@@ -240,7 +222,7 @@ async function chooseBackups(
     throw withoutPartner(named, late?.owner ?? named, 'has no backup of the same time')
   }
 
-  const common = await choose(owners, endOfRun(commonMs), commonMs)
+  const common = await choose(owners, endOfRun(commonMs))
   common.warnings.push(
     `these are the last backups that were taken of ${names} together; --only takes a later one of a single volume`,
   )

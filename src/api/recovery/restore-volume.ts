@@ -4,11 +4,12 @@ import { isExcludedVolume } from '#model/backup/planning/coverage.ts'
 import { listOf } from '#model/formats/words.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { stackOfService } from '#model/service.ts'
-import { isNodeLost } from '#model/volumes/copies.ts'
+import { restoreCommand } from '#model/volumes/advice.ts'
+import { isNodeLost, listCopies } from '#model/volumes/copies.ts'
 import { findServiceWithPartner } from '#model/volumes/members.ts'
 import { maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
 import { restoreStackCommand, stackNamedBy, volumesOfStack } from '#model/volumes/stack-restore.ts'
-import { createVolume, updateVolume } from '#model/volumes/volume.ts'
+import { createVolume, updateVolume, type VolumeView } from '#model/volumes/volume.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
@@ -90,6 +91,9 @@ export async function restoreVolume(
     if (!scope.isRenamed) for (const source of chosen.sources) rejectDump(view, source)
     if (route === 'restore') chosen.warnings.push(...warnOfOtherVolumes(view, scope))
     const { plan, bodies } = prepareRestore(context, view, scope, wanted, chosen)
+    if (route === 'failover' && plan.ShrunkenRun && wanted.Confirmed === undefined) {
+      return { ...plan, RestoreCommand: commandForLostVolumes(view, scope) }
+    }
     if (wanted.Confirmed === undefined) return plan
 
     await context.write(
@@ -101,6 +105,22 @@ export async function restoreVolume(
     return { ...plan, ...(transfer && { TransferID: transfer.Id }) }
   })
   sendJson(request, 200, response)
+}
+
+/** Returns the command that restores a scope: with its whole stack if that replaces no live data. */
+function commandForLostVolumes(view: ClusterView, { group, owners }: RestoreScope): string {
+  const { catalog } = view
+  const isLostWithFiles = (volume: VolumeView): boolean =>
+    volume.home !== null &&
+    isNodeLost(view, volume.home) &&
+    !listCopies(view, volume).some(({ IsDump }) => IsDump)
+  const stack = group.users
+    .flatMap(({ service }) => stackOfService(service) ?? [])
+    .find((name) => {
+      const volumes = volumesOfStack(catalog, name)
+      return volumes.some(({ id }) => id === owners[0].id) && volumes.every(isLostWithFiles)
+    })
+  return stack === undefined ? restoreCommand(view, owners[0]) : restoreStackCommand(catalog, stack)
 }
 
 function requireLostHome(

@@ -16,7 +16,7 @@ import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { backupTimesOf, bodiesOf, objectsOf } from './recovery-plan.ts'
+import { bodiesOf, lastBackupsOf, objectsOf } from './recovery-plan.ts'
 
 /** Longest wait for this node's report of the volumes that it had. It reports none that it lacks. */
 const maxReportWaitMs = 10_000
@@ -82,15 +82,12 @@ export function planTakeover(
   }
 
   const survivors = nodesOf(view.catalog).filter(({ id }) => id === self || isUp(view, id))
-  const times = backupTimesOf(snapshot, target, (node) => node === self)
+  const backups = lastBackupsOf(snapshot, target, (node) => node === self)
   const Volumes = objectsOf(snapshot, 'volume').flatMap((saved): LostVolume[] => {
     const { Name, Home } = typedBody('volume', saved)
     if (Home === null) return []
     const home = survivors.find(({ id }) => id === Home)
-    const BackupAt = times.get(saved.id)
-    return [
-      { ID: saved.id, Name, ...(BackupAt && { BackupAt }), ...(home && { FoundOn: home.name }) },
-    ]
+    return [{ ID: saved.id, Name, ...backups.get(saved.id), ...(home && { FoundOn: home.name }) }]
   })
 
   const Takeover = {

@@ -64,18 +64,6 @@ export function withAcceptedSize(body: BackupRepository): BackupRepository {
   return { ...body, Backups }
 }
 
-/**
- * Whether the shrunken ones among the backups of a run had most of its data. An emptied database then
- * counts, and an emptied spool beside a database does not.
- */
-export function isMostlyLost(backups: readonly Backup[]): boolean {
-  const balance = backups.reduce(
-    (sum, { ShrunkFromBytes, Bytes = 0 }) => sum + (ShrunkFromBytes ?? -Bytes),
-    0,
-  )
-  return balance > 0
-}
-
 /** Describes the loss of size of a shrunken backup, such as `20B, after 2MB before`. */
 export const describeShrinkage = ({ Bytes = 0, ShrunkFromBytes = 0 }: Backup): string =>
   `${humanBytes(Bytes)}, after ${humanBytes(ShrunkFromBytes)} before`
@@ -90,5 +78,25 @@ export function explainShrinkage({
   return {
     why: `backup ${newest.ID} has only ${describeShrinkage(newest)}; it is stored, and the last large one stays`,
     hint: `check ${newest.IsDump ? 'mesh.backup.dump and ' : ''}the data; if the size is right, run \`meshctl backup verify ${Volume?.Name ?? Name} --accept backup:size\`${newest.Bytes === 0 ? '; for a queue, set mesh.backup.size-check=false' : ''}`,
+  }
+}
+
+/** A chosen run with a shrunken backup, which the request has not named. Only a person can tell if it is right. */
+export interface ShrunkenRun {
+  /** What has shrunk, such as `shop_db has only 4B, after 3MiB before`. */
+  readonly Losses: readonly string[]
+  readonly AtMs: number
+  /** The time of the last run before it without a shrunken backup, if there is one. */
+  readonly EarlierAtMs?: number
+}
+
+/** Joins the findings for volumes that are restored together. The earlier time then suits all of them. */
+export function mergeShrunkenRuns(runs: readonly ShrunkenRun[]): ShrunkenRun | undefined {
+  if (runs.length === 0) return undefined
+  const earlier = runs.flatMap(({ EarlierAtMs }) => EarlierAtMs ?? [])
+  return {
+    Losses: [...new Set(runs.flatMap(({ Losses }) => Losses))],
+    AtMs: Math.max(...runs.map(({ AtMs }) => AtMs)),
+    ...(earlier.length > 0 && { EarlierAtMs: Math.min(...earlier) }),
   }
 }

@@ -1,5 +1,6 @@
 // The requests and responses of restores, failovers and the recovery of a cluster.
 import type { ChangedImage } from '../backup/image-sets.ts'
+import type { ShrunkenRun } from '../backup/size-check.ts'
 import type { VolumeCopy } from '../volumes/copies.ts'
 
 /** One backup that was chosen for one volume. Times are RFC 3339. */
@@ -70,6 +71,9 @@ export interface VolumeRestorePlan {
   readonly Home: string
   /** The services whose image has changed since the backups were taken. Absent if there are none. */
   readonly ChangedImages?: readonly ChangedImage[]
+  readonly ShrunkenRun?: ShrunkenRun
+  /** With `ShrunkenRun`, in a failover: the command that restores these volumes, and none whose home is up. */
+  readonly RestoreCommand?: string
   /** The services that will be restarted. */
   readonly Services: readonly string[]
   readonly Warnings: readonly string[]
@@ -115,6 +119,7 @@ export interface MountRestoreRequest extends BackupFilter {
 /** What the restore of an included mount will do, or has begun to do. */
 export interface MountRestorePlan {
   readonly Backup: ChosenBackup
+  readonly ShrunkenRun?: ShrunkenRun
   /** The name of the repository whose report has the outcome. */
   readonly Repository: string
   /** The path or the volume that receives the data. */
@@ -151,6 +156,8 @@ export interface LostVolume {
   readonly NodeID?: string
   /** The time of the newest backup that the saved state lists. The target may have a later one. */
   readonly BackupAt?: string
+  /** The run of that backup has a shrunken one, so an operator must choose the run. */
+  readonly HasShrunkenRun?: true
   /** The name of a node that still has its valid copy. No backup is then restored. */
   readonly FoundOn?: string
   /**

@@ -1,7 +1,7 @@
 // What an operator is told to do with the copies of a volume. No step loses the newest one.
 import { quoteShellWord } from '../formats/shell-words.ts'
 import type { ClusterView } from '../observed.ts'
-import { findCommonRun, isOfRun, readableBackups } from './common-run.ts'
+import { findCommonRun, isOfRun, readableBackups, sameRunMs } from './common-run.ts'
 import { listCopies, timeOf, type VolumeCopy } from './copies.ts'
 import { isKeptFolder } from './kept-folders.ts'
 import { findServiceWithPartner } from './members.ts'
@@ -79,7 +79,9 @@ function adviseNewestCopy(
     ? [`${stray.Node} has other data of that name, which ${command} --from ${stray.ID} takes`]
     : []
   if (newest === undefined) return [...other, `${command} --empty starts without data`].join('; ')
-  const first = stepTo(view, volume, newest, newest.Kind === 'backup' && newest === all[0])
+  const isPassingOver = copies.some((it) => it.IsShrunken && timeOf(it) > timeOf(newest))
+  const isDefault = newest.Kind === 'backup' && newest === all[0] && !isPassingOver
+  const first = stepTo(view, volume, newest, isDefault)
   const isCertain = newest.Kind === 'backup' || (newest.Proof ?? 'unproven') !== 'unproven'
   // A node can report any copy, so the way to a backup is named too.
   const backup =
@@ -122,7 +124,8 @@ function stepToBackup(
 ): string {
   const { volumes } = groupOf(view.catalog, volume)
   const [own = [], ...partners] = volumes.map((it) => readableBackups(view, it))
-  const common = findCommonRun(own, partners)
+  const candidates = own.filter(({ AtMs }) => AtMs <= timeOf(copy) + sameRunMs)
+  const common = findCommonRun(candidates, partners)
   if (own.length === 0 || (common !== undefined && isOfRun(common, timeOf(copy)))) {
     return `${from} takes ${describeCopy(copy)}`
   }

@@ -29,15 +29,7 @@ export function readableBackups(view: ClusterView, volume: VolumeView, target?: 
 }
 
 /**
- * Returns the backup of another volume of the same task that is restored together with `named`. An
- * emptied spool must not hold its database back, and a small volume must not bring back an emptied
- * database. So a shrunken backup counts only if its volume was the smaller of the two.
- */
-export const findPartner = (named: Backup, backups: readonly Backup[]): Backup | undefined =>
-  backups.find((it) => isOfRun(it, named.AtMs) && (it.ShrunkFromBytes ?? 0) <= (named.Bytes ?? 0))
-
-/**
- * Returns the newest good backup of a volume for which each other volume of its task has a backup
+ * Returns the newest backup of a volume for which each other volume of its task has a backup
  * of the same run.
  *
  * @param named - The volume's backups, the newest first.
@@ -47,12 +39,11 @@ export const findCommonRun = (
   named: readonly Backup[],
   partners: readonly (readonly Backup[])[],
 ): Backup | undefined =>
-  named.find(
-    (it) =>
-      !isShrunken(it) && partners.every((other) => other.length === 0 || findPartner(it, other)),
+  named.find(({ AtMs }) =>
+    partners.every((other) => other.length === 0 || other.some((it) => isOfRun(it, AtMs))),
   )
 
-/** Lists the ids of a volume's backups on a target that a restore of any volume of its task would take. */
+/** Lists the ids of a volume's backups on a target that a restore of any volume of its task would take or offer. */
 export function backupsOfCommonRuns(catalog: CatalogReader, id: string, target: string): string[] {
   const volume = volumeById(catalog, id)
   const lists = (volume === undefined ? [] : groupOf(catalog, volume).volumes).map((member) =>
@@ -62,6 +53,9 @@ export function backupsOfCommonRuns(catalog: CatalogReader, id: string, target: 
   )
   const [own = [], ...others] = lists
   if (others.every(({ length }) => length === 0)) return []
-  const runs = lists.flatMap((named, at) => findCommonRun(named, lists.toSpliced(at, 1)) ?? [])
+
+  const shrunken = lists.flat().filter(isShrunken)
+  const good = own.filter(({ AtMs }) => !shrunken.some((it) => isOfRun(it, AtMs)))
+  const runs = [own, good].flatMap((named) => findCommonRun(named, others) ?? [])
   return own.filter((it) => runs.some(({ AtMs }) => isOfRun(it, AtMs))).map(({ ID }) => ID)
 }

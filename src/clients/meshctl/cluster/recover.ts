@@ -24,6 +24,7 @@ import {
   describeSources,
 } from '../volume/describe-restore.ts'
 import { startConfirmed } from '../volume/restore.ts'
+import { findUndecidedRun } from '../volume/shrunken-run.ts'
 import { waitForData } from '../volume/wait-transfer.ts'
 
 interface RecoverFlags {
@@ -123,7 +124,7 @@ export async function recoverCluster(
   if (!flags.drill) io.out(`Left to do:\n${steps.join('')}`)
   if (failures.length === 0) return
 
-  for (const { error } of failures) io.err(formatError(error))
+  for (const text of new Set(failures.map(({ error }) => formatError(error)))) io.err(text)
   throw new CommandError(exitCodes.error, {
     what: `the state is restored, but not ${failures.map(({ name }) => `volume ${name}`).join(', ')}`,
     why: 'see above; the services of these volumes wait',
@@ -247,11 +248,14 @@ const warnOfOlderState = (
   )
 
 function describeVolume(
-  { Name, FoundOn, NeedsAdoption, BackupAt }: LostVolume,
+  { Name, FoundOn, NeedsAdoption, BackupAt, HasShrunkenRun }: LostVolume,
   now: string,
 ): string {
   if (!FoundOn && BackupAt === undefined) {
     return `The state lists no backup of volume ${Name}, so it waits unless the target has one.`
+  }
+  if (!FoundOn && HasShrunkenRun) {
+    return `Volume ${Name} waits for your choice, because its last run has a shrunken backup.`
   }
   if (!FoundOn) {
     return `Volume ${Name} gets the data of its last backup, which is at most ${describeAge(BackupAt ?? '', now)}.`
@@ -277,7 +281,7 @@ async function planFailovers(
       () => {},
     )
   }
-  return plans
+  return plans.filter(({ ShrunkenRun }) => ShrunkenRun === undefined)
 }
 
 const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') || 0
@@ -305,6 +309,8 @@ async function restoreVolumes(
     const request = { At, Node: NodeID }
     const options = { query: { command }, body: request }
     const plan = await client.call('POST /mesh/volumes/{}/failover', ID, options)
+    const undecidedRun = findUndecidedRun(plan)
+    if (undecidedRun !== null) throw undecidedRun
     // The first plan may have failed, so that this image has not returned.
     const [changed] = plan.ChangedImages ?? []
     if (changed) throw new CommandError(exitCodes.conflict, { what: describeChangedImage(changed) })

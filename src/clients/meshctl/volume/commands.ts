@@ -1,4 +1,4 @@
-import { Option, type Command } from 'commander'
+import type { Command } from 'commander'
 import { backupTimeHelp } from '../flags/backup-time.ts'
 import { collect, listFormatHelp, objectFormatHelp } from '../flags/common-flags.ts'
 import type { WithSession } from '../session/session.ts'
@@ -130,10 +130,10 @@ const withRestoreFlags = (command: Command): Command =>
       '--images',
       'Also return the services to the images that they ran when the backup was taken',
     )
-    .addOption(
-      new Option('--accept <id>', 'Restore only the data, although a service has another image now')
-        .choices(['backup:image'])
-        .conflicts('images'),
+    .option(
+      '--accept <id>',
+      'backup:image restores only the data, although a service has another image now; backup:size takes a run with a shrunken backup',
+      collect,
     )
     .option('-y, --yes', 'Do not ask for confirmation')
     .addHelpText('after', restoreHelp)

@@ -33,7 +33,7 @@ export function chooseImages(
     for (const text of texts) session.io.out(`${text}. It stops, and returns to that image.\n`)
     return changed
   }
-  if (changed.length > 0 && accept !== riskId) {
+  if (changed.length > 0 && !accept?.includes(riskId)) {
     const remedy = 'add --images to return the images together with the data'
     throw refusalFor([{ id: riskId, text: texts.join('; '), remedy }])
   }

@@ -6,6 +6,7 @@ import { waitForRun } from '../backup/backups.ts'
 import { parseBackupTime } from '../flags/backup-time.ts'
 import { CommandError, exitCodes, usageError } from '../session/command-error.ts'
 import { confirm, printWarnings, type Session } from '../session/session.ts'
+import { requireAcceptedSizes } from './shrunken-run.ts'
 
 /** The flags of `volume restore`. */
 export interface RestoreFlags {
@@ -18,7 +19,7 @@ export interface RestoreFlags {
   readonly only?: boolean
   readonly yes?: boolean
   readonly images?: boolean
-  readonly accept?: 'backup:image'
+  readonly accept?: readonly string[]
 }
 
 /**
@@ -74,6 +75,7 @@ export async function restoreMount(
   const plan = await client.call('POST /mesh/backups/restore', { body: request })
   io.out(`${describeBackup(plan.Backup, plan.Now)}\n${describeEffect(plan, flags)}\n`)
   printWarnings(session, plan)
+  requireAcceptedSizes([plan], flags)
   if (flags.yes !== true) await confirm(session, 'Continue?')
 
   const { Snapshot, Target } = plan.Backup

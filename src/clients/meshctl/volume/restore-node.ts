@@ -18,6 +18,7 @@ import {
   warningsOf,
 } from './describe-restore.ts'
 import type { RestoreFlags } from './restore-mount.ts'
+import { findUndecidedRun } from './shrunken-run.ts'
 import { namesOf, waitForTransfer } from './wait-transfer.ts'
 
 /** The failover of one task's volumes. */
@@ -47,16 +48,27 @@ export async function restoreNode(
   const volumes = await listLostVolumes(session, node)
 
   const failed = new Set<VolumeReport>()
+  const printed = new Set<string>()
+  const fail = (volume: VolumeReport, error: CommandError): void => {
+    const text = formatError(error)
+    if (!printed.has(text)) io.err(text)
+    printed.add(text)
+    failed.add(volume)
+  }
   const attempt: AttemptStep = (volume, step) =>
     step().catch((cause: unknown) => {
       const error = toCommandError(cause)
       if (error.exitCode === exitCodes.interrupted) throw error
-      io.err(formatError(error))
-      failed.add(volume)
+      fail(volume, error)
     })
 
   // Show the plan, and ask.
-  const failovers = await planFailovers(session, volumes, filter, attempt)
+  const failovers: TaskFailover[] = []
+  for (const failover of await planFailovers(session, volumes, filter, attempt)) {
+    const undecided = findUndecidedRun(failover.plan, flags)
+    if (undecided === null) failovers.push(failover)
+    else fail(failover.volume, undecided)
+  }
   const others = volumes.filter((volume) => !isPlanned(failovers, volume))
   const lines = [
     ...failovers.flatMap(({ plan }) => [...describeSources(plan), `  ${describeEffect(plan)}`]),

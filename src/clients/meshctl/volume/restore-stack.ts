@@ -9,6 +9,7 @@ import { confirm, printWarnings, type Session } from '../session/session.ts'
 import { describeEffect, describeSources, warningsOf } from './describe-restore.ts'
 import { chooseImages, withSavedImages } from './restore-images.ts'
 import type { RestoreFlags } from './restore-mount.ts'
+import { requireAcceptedSizes } from './shrunken-run.ts'
 import { followVolumes, namesOf, waitForTasks } from './wait-transfer.ts'
 
 /**
@@ -26,6 +27,7 @@ export async function restoreStack(
   const { Parts } = plan
   for (const line of describePlan(plan, flags.as !== undefined)) session.io.out(`${line}\n`)
   printWarnings(session, { Warnings: [...new Set(Parts.flatMap(warningsOf)), ...plan.Warnings] })
+  requireAcceptedSizes(Parts, flags)
   const images = chooseImages(session, Parts, flags)
   if (Parts.length > 0 && flags.yes !== true) await confirm(session, 'Continue?')
 

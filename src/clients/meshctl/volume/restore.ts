@@ -8,6 +8,7 @@ import { chooseImages, withSavedImages } from './restore-images.ts'
 import { restoreMount, type RestoreFlags } from './restore-mount.ts'
 import { restoreNode } from './restore-node.ts'
 import { restoreStack } from './restore-stack.ts'
+import { requireAcceptedSizes } from './shrunken-run.ts'
 import { waitForSetup, waitForTransfer } from './wait-transfer.ts'
 
 /**
@@ -21,6 +22,11 @@ export async function restoreVolume(
   reference: string,
   flags: RestoreFlags,
 ): Promise<void> {
+  if (flags.images && flags.accept?.includes('backup:image')) {
+    throw usageError(
+      '--images returns the images, and --accept backup:image keeps them; choose one',
+    )
+  }
   const node = /^node\/(.+)/.exec(reference)?.[1]
   if (node !== undefined) return await restoreNode(session, node, flags)
   if (await restoreMount(session, reference, flags, describeBackup)) return
@@ -44,6 +50,7 @@ export async function restoreVolume(
   for (const line of describeSources(plan)) io.out(`${line}\n`)
   io.out(`${describeEffect(plan, flags.as)}\n`)
   printWarnings(session, { Warnings: warningsOf(plan) })
+  requireAcceptedSizes([plan], flags)
   const images = chooseImages(session, [plan], flags)
   if (flags.yes !== true) await confirm(session, 'Continue?')
 

@@ -169,11 +169,8 @@ test('node rm refuses the node with the newest copy of a volume whose home is go
 
 const markerOf = (name: string) => ({ id: name.padEnd(25, '0'), epoch: 1 })
 
-for (const [role, ShrunkFromBytes, expected] of [
-  ['smaller volume returns as it was', 10, /bbbbbbbb.*\n.*dddddddd/],
-  ['larger volume takes the task back to the last good run', 5000, /aaaaaaaa.*\n.*cccccccc/],
-] as const) {
-  test(`an emptied ${role}`, async () => {
+for (const [role, ShrunkFromBytes] of Object.entries({ smaller: 10, larger: 5000 })) {
+  test(`the emptied ${role} volume of a task stops the restore, until a run is named`, async () => {
     await using cluster = await startDatabase()
     const data = [snapshotOf('a', 30), snapshotOf('b', 5)]
     const wal = data.map((it, at) => ({ ...it, id: (at === 0 ? 'c' : 'd').repeat(64) }))
@@ -186,9 +183,14 @@ for (const [role, ShrunkFromBytes, expected] of [
         { ...good, Bytes: ShrunkFromBytes },
       ],
     })
-    assert.match((await cluster.restore()).out, expected)
-    assert.match((await cluster.restore('--from', 'bbbbbbbb')).out, /dddddddd/)
-    assert.match((await cluster.meshctl('volume', 'restore', 'wal')).out, /cccccccc.*\n.*aaaaaaaa/)
+
+    const { err } = await cluster.restore()
+    assert.match(err, /wal has only 0B.*risk backup:size/)
+    const [earlier = ''] = err.match(/(?<=--at )[^\s,;]+/) ?? []
+    assert.match((await cluster.restore('--at', earlier)).out, /aaaaaaaa.*\n.*cccccccc/)
+    const named = await cluster.restore('--from', 'bbbbbbbb')
+    assert.match(named.out, /dddddddd/)
+    assert.doesNotMatch(named.err, /backup:size/)
   })
 }
 

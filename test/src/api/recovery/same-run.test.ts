@@ -67,8 +67,8 @@ async function run({ api: { mesh, socketPath } }: Cluster, ...args: string[]) {
     }
   }
   const options = { onSleep, secret: password, hasVirtualTime: true }
-  const { out, err } = await meshctl(socketPath, args, options)
-  return { out, err, restored: taken.toSorted().join(', ') }
+  const { out, err, code } = await meshctl(socketPath, args, options)
+  return { out, err, code, restored: taken.toSorted().join(', ') }
 }
 
 function restoreNode(cluster: Cluster, ...flags: string[]) {
@@ -98,44 +98,62 @@ for (const [subject, restore] of Object.entries({
   cluster: recover,
 })) {
   describe(`the restore of a ${subject}`, () => {
-    for (const [what, flaw, expected, warning] of [
-      [
-        'passes over a run with a damaged backup',
-        damaged,
-        earlierRun,
-        /dddddddd .* cannot be read/,
-      ],
-      [
-        'passes over a run that has lost most data',
-        emptiedDatabase,
-        earlierRun,
-        /rows has only 0B/,
-      ],
-      ['takes a run whose smaller volume was emptied', emptiedSpool, newestRun, /d has only 0B/],
-    ] as const) {
-      test(what, async () => {
+    test('passes over a run with a damaged backup', async () => {
+      await using cluster = await startStack(damaged)
+      const { restored, err } = await restore(cluster, '--yes')
+      assert.equal(restored, earlierRun, err)
+      assert.match(err, /dddddddd .* cannot be read/)
+    })
+
+    for (const [what, flaw] of Object.entries({ large: emptiedDatabase, small: emptiedSpool })) {
+      test(`chooses no run after a ${what} volume was emptied, and offers both`, async () => {
         await using cluster = await startStack(flaw)
-        const { restored, err } = await restore(cluster, '--yes')
-        assert.equal(restored, expected, err)
-        assert.match(err, warning)
+        const { restored, err, code } = await restore(cluster, '--yes')
+        assert.deepEqual([restored, code === 0], ['', false], err)
+        assert.match(err, /rows has only 0B.*risk backup:size/)
+        assert.equal(err.match(/--at \S+/g)?.length, 2, err)
       })
     }
   })
 }
 
-test('the time that a warning about a shrunken backup offers selects the other run, as a whole', async () => {
+for (const [index, expected] of [earlierRun, newestRun].entries()) {
+  test(`the offered time selects the run "${expected}" of a stack`, async () => {
+    await using cluster = await startStack(emptiedSpool)
+    const { err } = await restoreStack(cluster, '--yes')
+    const at = err.match(/(?<=--at )[^\s,;]+/g)?.[index] ?? ''
+    assert.equal((await restoreStack(cluster, '--yes', '--at', at)).restored, expected)
+  })
+
+  test(`a failover restores the others, and offers the command for the run "${expected}"`, async () => {
+    await using cluster = await startStack(emptiedSpool)
+    await cluster.createDatabase('other')
+    cluster.addVolume('other')
+    cluster.addBackups('offsite', 'other', [snapshotOf('e', 1)])
+
+    const { restored, err } = await restoreNode(cluster, '--yes')
+    assert.equal(restored, 'other e', err)
+    const command = err.match(/(?<=`meshctl )volume restore app --at [^`]+/g)?.[index] ?? ''
+    assert.equal((await run(cluster, ...command.split(' '), '--yes')).restored, expected)
+  })
+}
+
+test('the accepted risk takes the newest run, and a time after that run does not', async () => {
   for (const restore of [restoreStack, restoreNode]) {
-    for (const [flaw, other] of [
-      [emptiedDatabase, newestRun],
-      [emptiedSpool, earlierRun],
-    ] as const) {
-      await using cluster = await startStack(flaw)
-      const { err } = await restore(cluster)
-      const [offer = '', ...others] = err.match(/--at \S+/g) ?? []
-      assert.deepEqual(others, [], err)
-      assert.equal((await restore(cluster, '--yes', ...offer.split(' '))).restored, other)
-    }
+    await using cluster = await startStack(emptiedDatabase)
+    assert.equal((await restore(cluster, '--yes', '--at', '1h')).restored, '')
+    assert.equal((await restore(cluster, '--yes', '--accept', 'backup:size')).restored, newestRun)
   }
+})
+
+test('a failover offers no command that replaces the data of a node that is up', async () => {
+  await using cluster = await startStack(emptiedDatabase)
+  const { mesh } = cluster.api
+  const files = volumesOf(mesh.view().catalog).find(({ name }) => name === 'files') ?? assert.fail()
+  mesh.apply([updateVolume(files, { ...files.body, Home: cluster.node(2) })])
+  const { err } = await restoreNode(cluster, '--yes')
+  assert.match(err, /`meshctl volume restore rows --at /)
+  assert.doesNotMatch(err, /restore app/)
 })
 
 test('a recovery takes a run that is newer than the state, if each volume has a snapshot of it', async () => {
@@ -150,9 +168,11 @@ test('a recovery takes a run that is newer than the state, if each volume has a 
   }
 })
 
-test('a volume that is restored by its name gets its own last good backup', async () => {
+test('a volume that is restored by its name stops only for its own size', async () => {
   await using cluster = await startStack(emptiedSpool)
-  assert.equal((await run(cluster, 'volume', 'restore', 'rows', '--yes')).restored, 'rows c')
+  const restore = (name: string) => run(cluster, 'volume', 'restore', name, '--yes')
+  assert.match((await restore('rows')).err, /risk backup:size/)
+  assert.equal((await restore('files')).restored, 'files b')
 })
 
 test('a failover that follows later takes the run of the first', async () => {
