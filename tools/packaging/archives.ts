@@ -241,6 +241,7 @@ export async function buildDeb(
     // Nettle. A system that has only a later version must still be able to install meshd.
     'libhogweed6t64 | libhogweed6 | libhogweed7',
     ...Object.values(hostPrograms),
+    'rsync (>= 3.1.3)',
     'passwd',
     'init-system-helpers (>= 1.52)',
   ]
@@ -255,7 +256,7 @@ Architecture: ${architecture}
 Maintainer: ${publisher?.maintainer ?? 'The meshd authors <meshd@localhost>'}
 Installed-Size: ${Math.ceil(bytes.reduce((sum, size) => sum + size, 0) / 1024)}
 Depends: ${depends.join(', ')}
-Recommends: docker-ce | docker.io | moby-engine, rsync, restic, rclone, logrotate
+Recommends: docker-ce | docker.io | moby-engine, restic, rclone, logrotate
 Suggests: bash-completion, openssh-client
 Section: admin
 Priority: optional

@@ -2,7 +2,6 @@
 
 /** The recommended packages, and what needs each. */
 export const featureByPackage: Readonly<Record<string, string>> = {
-  rsync: 'moves and copies of volumes',
   restic: 'backups',
   rclone: "node: targets and workers' backups",
   logrotate: 'daily files of the access log',
