@@ -11,6 +11,7 @@ import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
 import { addFastKey } from '#node/backup/fast-key.ts'
+import { findSnapshot } from '#node/backup/target-session.ts'
 import { removeRestoreScratch, saveImages } from '#node/backup/image-backups.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
 import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
@@ -81,7 +82,13 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
   const scope = new AsyncDisposableStack()
   const locks = scope.use(new RepositoryLocks({ ...shared, streams, removeLocks }))
   const open = (repository: Repository, signal: AbortSignal): Restic =>
-    new Restic(repository, { cacheDir: join(dataDir, 'restic-cache'), signal, locks, addFastKey })
+    new Restic(repository, {
+      cacheDir: join(dataDir, 'restic-cache'),
+      signal,
+      locks,
+      addFastKey,
+      findSnapshot,
+    })
   const openFolder: RunningBackups['openFolder'] = (target, folder, signal) =>
     open(reachFolder(options, target, folder), signal)
 

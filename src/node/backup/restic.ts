@@ -93,6 +93,12 @@ export interface ResticOptions {
     readMasterKey: () => Promise<Buffer>,
     signal: AbortSignal,
   ) => Promise<void>
+  /** The function of `target-session.ts`. Without it, `hasSnapshot` finds none. */
+  readonly findSnapshot?: (
+    repository: Repository,
+    id: string,
+    signal: AbortSignal,
+  ) => Promise<boolean>
   /** Runs the restic program. Default: `runProgram`. */
   readonly run?: typeof runProgram
 }
@@ -242,6 +248,14 @@ export class Restic {
     await addFastKey(this.#repository, readMasterKey, limit.signal).catch(() =>
       signal?.throwIfAborted(),
     )
+  }
+
+  /** Whether the target shows the file of a snapshot. That needs no restic. A failure counts as no. */
+  async hasSnapshot(id: string): Promise<boolean> {
+    const { findSnapshot, signal } = this.#options
+    using limit = deadline(systemClock, flushTimeoutMs, signal)
+    const isFound = await findSnapshot?.(this.#repository, id, limit.signal).catch(() => false)
+    return isFound === true
   }
 
   /** Asks a store or a manager whether it takes more data. It throws their reason for cutting a backup. */

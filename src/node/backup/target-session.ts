@@ -242,6 +242,21 @@ export class TargetSession implements AsyncDisposable {
   }
 }
 
+/**
+ * Whether a repository has its configuration, and a snapshot whose id begins with these digits.
+ *
+ * @throws As `openTargetSession` and `TargetSession.list`.
+ */
+export async function findSnapshot(
+  repository: Repository,
+  id: string,
+  signal: AbortSignal,
+): Promise<boolean> {
+  await using session = await openTargetSession(repository, 'read', signal)
+  if (!(await session.list('snapshots', signal)).hasPrefix(id)) return false
+  return (await untilAborted(signal, () => session.has('config'))) === true
+}
+
 /** Resolves with the head of the response, which is empty if the request fails. */
 export const responseOf = (request: ClientHttp2Stream): Promise<IncomingHttpHeaders> =>
   new Promise((resolve) => request.once('response', resolve).once('close', () => resolve({})))

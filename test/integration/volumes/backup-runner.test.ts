@@ -56,6 +56,7 @@ class FakeRestic {
   async requireCapacity(): Promise<void> {}
   snapshots = async ({ id = '' }: { id?: string | readonly string[] } = {}) =>
     this.stored.filter((it) => [id].flat().some((prefix) => it.id.startsWith(prefix)))
+  hasSnapshot = async (id: string) => (await this.snapshots({ id })).length > 0
   sizeOf = async () => 0
   async backup({ cwd, paths: [name = ''], tags = [] }: ResticSource) {
     // restic does not follow a link.
@@ -259,6 +260,11 @@ for (const [schedule, keepsCopy] of [
       [['first'], 0, keepsCopy],
     )
     assert.equal(home.cluster.repository('data').Backups.length, 2)
+
+    // A person's run notices that the target has lost the snapshot.
+    home.restic.stored = []
+    assert.equal((await home.run()).Result, 'succeeded')
+    assert.deepEqual(home.contents(), ['first'])
 
     // Neither the size nor the time of modification shows this change.
     const { atime, mtime } = lstatSync(join(home.paths.data, 'file'))

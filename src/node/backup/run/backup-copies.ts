@@ -82,6 +82,11 @@ export class BackupCopies {
     if (digest !== undefined) this.#uploads.set(repositoryId(Target, Name), { id, digest })
   }
 
+  /** Lets a repository's run upload its data, whether or not that has changed. */
+  forgetUpload({ Target, Name }: BackupRepository): void {
+    this.#uploads.delete(repositoryId(Target, Name))
+  }
+
   /** Returns the digest of the data in the `Base` of a repository's run, if this daemon has stored that. */
   digestOfBase({ Target, Name, Run }: BackupRepository): string | undefined {
     const upload = this.#uploads.get(repositoryId(Target, Name))

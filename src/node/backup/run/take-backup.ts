@@ -37,9 +37,9 @@ export async function takeBackups(
   const prepare = async (ofTarget: readonly RunItem[]): Promise<void> => {
     const attempt = async (): Promise<void> => {
       const all = ofTarget.map((item) => [item, context.open(item)] as const)
-      // A repository with a `Base` has worked within a day, and only an earlier attempt can have left a lock.
-      for (const [{ Run }, restic] of all) {
-        if (Run.Base === undefined || context.isResumed) await restic.prepare()
+      for (const [item, restic] of all) {
+        // A repository with a `Base` has worked within a day, and only an earlier attempt can have left a lock.
+        if (!(await keepsBase(item, restic, context)) || context.isResumed) await restic.prepare()
       }
       for (const [item, restic] of all) opened.set(item, restic)
     }
@@ -82,6 +82,23 @@ export async function takeBackups(
   }
   await Promise.all(targets.map(upload))
   return results
+}
+
+/**
+ * Whether a run may count on its `Base`. A person who asks for a backup relies on it at once, so then the
+ * target must show that snapshot. Otherwise the data is uploaded, also if it has not changed.
+ */
+async function keepsBase(
+  item: RunItem,
+  restic: Restic,
+  { copies }: BackupContext,
+): Promise<boolean> {
+  const { Base } = item.Run
+  if (Base === undefined) return false
+  const mayBeSkipped = copies.digestOfBase(item) !== undefined
+  if (!item.IsNextRequested || !mayBeSkipped || (await restic.hasSnapshot(Base))) return true
+  copies.forgetUpload(item)
+  return false
 }
 
 function uploadFailure({ Target }: RunItem, error: unknown): RunResult {
