@@ -87,6 +87,8 @@ const dataHints = {
   keepImageVolume: 'they end with the task, so save them first; then mount a volume at that path',
   revealFiles:
     'a disk or a folder was mounted, unmounted or replaced since the task started, or only the engine sees it; put the data of the task at that path',
+  restartForFile:
+    'save what the task has written since, and then give it the new file with `meshctl service update --force`',
   readAllInput: 'it runs with pipefail, so each command of a pipe must read all of its input',
   writeToStdout: 'make it write to standard output',
   checkUnreadable: "if that lasts, check the target's disk",

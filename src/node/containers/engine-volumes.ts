@@ -39,6 +39,8 @@ export interface AnonymousVolumeSource {
 /** The SQLite journals that running tasks have beside a file that they mount. They are parts of that file. */
 export interface FileJournals {
   exist(): Promise<boolean>
+  /** Whether a running task has a database that another file has replaced at the path. Its journals do not count. */
+  isReplaced(): Promise<boolean>
   /** Applies them to a copy of the file. The tasks must be paused since before that copy. */
   applyTo(copy: string): Promise<void>
 }

@@ -171,6 +171,10 @@ async function requireUsableFolder(dataRoot: string, folder: string): Promise<vo
  * @throws MeshError `volume/copy-failed`.
  */
 export async function requireTaskView(engine: PlaceEngine, place: Place): Promise<void> {
+  if (await place.journals?.isReplaced()) {
+    const text = `${place.path} was replaced on the node, and its task still has the former database`
+    throw copyFault(text, dataRemedies.restartForFile)
+  }
   if (place.kind === 'file') return
   const problem = await engine.findHiddenFiles(place.name, place.path)
   if (problem !== null) throw copyFault(problem.text, problem.remedy)

@@ -65,7 +65,8 @@ export async function copyWhileRunning(
       if (typeof place === 'string') return (refused[volume.ID] = place)
       if (place.isOwnDevice) return (refused[volume.ID] = 'it is a device of its own')
 
-      await requireTaskView(engine.volumes, place)
+      // The next task of a replaced file gets the node's, and a deploy is a way to start that task.
+      if (place.kind !== 'file') await requireTaskView(engine.volumes, place)
       const copy = await openCopy(place, point, context)
       if (clock.nowMs() - (copy.baseline?.freshAtMs ?? 0) > maxBaseAgeMs) copy.baseline = null
       return ids.set(copy, volume.ID)

@@ -1,7 +1,7 @@
 // A real SQLite whose database is mounted as one file, on each kind of engine.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { chownSync, mkdirSync, writeFileSync } from 'node:fs'
+import { chownSync, mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { EngineFixture, type Machine } from '#test/support/docker/engine-fixture.ts'
@@ -109,6 +109,17 @@ describe('a SQLite file', { concurrency: false }, () => {
       await fixture.cutPower(home)
       await fixture.powerOn(home)
       await expectRows(4, 'a power cut')
+
+      // The task's journal does not belong to a database that has taken the place of its file.
+      const rows = 'create table orders(n); insert into orders values (1), (2), (3), (4)'
+      execFileSync('sqlite3', [`${path}.new`, `pragma journal_mode=wal; ${rows}`])
+      chownSync(`${path}.new`, 65_534, 65_534)
+      renameSync(`${path}.new`, path)
+      const { stderr } = await n1.daemon.meshctl('backup', 'run', name)
+      assert.match(stderr, /app\.db was replaced on the node/)
+      await deploy(3)
+      await ok(n1, 'stack', 'rollback', '--data', '--yes', name)
+      await expectRows(4, 'a rollback to the replaced file')
 
       await ok(n1, 'stack', 'rm', name)
       await waitFor(

@@ -91,16 +91,31 @@ export class MountedFiles {
 
   /** Returns the journals that running containers have for a file. */
   journalsOf(path: string): FileJournals {
-    const archives = async (): Promise<JournalArchives[]> => {
+    const look = async () => {
       await this.settle([path])
-      if (!mayBeDatabase((await stat(path)).size)) return []
-      return (await this.#usersOf(path)).map(
-        ({ id, target }) => new JournalArchives(this.#calls, id, target),
-      )
+      const stats = await stat(path, { bigint: true })
+      const users = (await this.#usersOf(path)).map(({ id, target, identity }) => ({
+        archive: new JournalArchives(this.#calls, id, target),
+        // A container keeps the file that it has mounted when another is renamed to its path.
+        hasSameFile: identity === identityOf(stats),
+      }))
+      return { users, isDatabase: mayBeDatabase(stats.size) }
     }
+    const archives = async (): Promise<JournalArchives[]> => {
+      const { users, isDatabase } = await look()
+      return users.flatMap((it) => (isDatabase && it.hasSameFile ? it.archive : []))
+    }
+
     return {
       exist: async () => {
         for (const archive of await archives()) if (await archive.exist()) return true
+        return false
+      },
+      isReplaced: async () => {
+        const { users, isDatabase } = await look()
+        for (const { archive, hasSameFile } of users) {
+          if (!hasSameFile && (isDatabase || (await archive.exist()))) return true
+        }
         return false
       },
       applyTo: async (copy) => {
@@ -113,12 +128,12 @@ export class MountedFiles {
   }
 
   /** Lists the noted containers that have started and that mount a file. */
-  async #usersOf(path: string): Promise<{ id: string; target: string }[]> {
+  async #usersOf(path: string): Promise<(MountedFile & { id: string })[]> {
     const users = []
     for (const [id, files] of await this.#readNotes()) {
-      const target = files.find(({ source }) => source === path)?.target
-      if (target === undefined) continue
-      if ((await this.#calls.inspectContainer(id))?.State.Running) users.push({ id, target })
+      const file = files.find(({ source }) => source === path)
+      if (file === undefined) continue
+      if ((await this.#calls.inspectContainer(id))?.State.Running) users.push({ id, ...file })
     }
     return users
   }
