@@ -9,6 +9,7 @@ import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { dataRootOf } from '#node/containers/docker/docker-client.ts'
 import { emptyFolder, removeTree } from '#node/copy/programs.ts'
+import { unlinkProjectFolder } from '#node/data/project-folder.ts'
 import { isMountPoint, readMountTable } from '#node/volumes/mount-table.ts'
 import { classifyFolder, partialCopyPath } from '#node/volumes/set-aside.ts'
 import { isRealFolder, volumePaths } from '#node/volumes/volume-files.ts'
@@ -114,8 +115,8 @@ export async function removeSetAside(
 
 /**
  * Clears a volume that the engine has failed to remove. The engine cannot remove an unused volume
- * whose `_data` is a link or a mount point. A link goes, and the folder outside the engine's root
- * stays. A mount point stays as an empty volume without a marker. If the volume's directory is a
+ * whose `_data` is a link or a mount point. A link goes, and its folder stays unless that is a
+ * project's. A mount point stays as an empty volume without a marker. If the volume's directory is a
  * mount point, the engine deletes the files and fails only at the directory.
  *
  * @returns Null if it is neither, so that the engine's error has another cause.
@@ -135,6 +136,7 @@ async function detachFolder(
   }
   // The engine itself mounts a volume with options on `_data`.
   if (volume?.['Driver'] !== 'local' || Object.keys(volume['Options'] ?? {}).length > 0) return null
+  if (await unlinkProjectFolder(paths)) return 'unlinked'
   const kind = await classifyFolder(paths)
   if (kind === 'plain') return null
   if (kind !== 'mount-point') {

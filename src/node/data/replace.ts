@@ -20,8 +20,9 @@ import {
 import { passCommand, requireRsync } from '../copy/rsync.ts'
 import { copyKeptFile, fileInCopy, keptFileCommand } from '../volumes/kept-folders.ts'
 import { copyContent, setAside } from '../volumes/set-aside.ts'
-import { exists, isRealFolder } from '../volumes/volume-files.ts'
+import { exists, isRealFolder, type VolumePaths } from '../volumes/volume-files.ts'
 import { fileSystemsOf, type Place } from './place.ts'
+import { dataFolderOf } from './project-folder.ts'
 
 interface RoomOptions {
   /** What setting the present data aside takes. By default, all of it is copied. */
@@ -91,7 +92,12 @@ async function measurePart(place: Place, copy: string, part: string, signal: Abo
 }
 
 /** Sets a plain `_data` aside, unless that is done, and renames a copy into its place. */
-export async function replaceByRename(data: string, copy: string, aside: string): Promise<void> {
+export async function replaceByRename(
+  paths: VolumePaths,
+  copy: string,
+  aside: string,
+): Promise<void> {
+  const data = await dataFolderOf(paths)
   if (!(await exists(aside))) await rename(data, aside)
   await rename(copy, data)
 }
@@ -104,7 +110,7 @@ export async function replacePlainData(
   signal: AbortSignal,
 ): Promise<void> {
   await setAside(paths, aside, signal)
-  await rename(copy, paths.data)
+  await rename(copy, await dataFolderOf(paths))
   await syncFileSystems([paths.data], signal)
 }
 

@@ -17,6 +17,7 @@ import { walkTrees } from '../copy/tree-walk.ts'
 import { forAll, isUnchanged } from '../data/consistent-copy.ts'
 import { foreignUsersOf } from '../data/foreign-users.ts'
 import { usersOfPlaces, type Place } from '../data/place.ts'
+import { dataFolderOf } from '../data/project-folder.ts'
 import {
   keepingCommands,
   replaceByRename,
@@ -262,13 +263,15 @@ async function install(
   }
 
   const [isSetAside, hasCopy, hasData] = await Promise.all(
-    [aside, saved.data, place.path].map(exists),
+    [aside, saved.data, place.kind === 'plain' ? await dataFolderOf(paths) : place.path].map(
+      exists,
+    ),
   )
   if (isSetAside && hasCopy && hasData) {
     const [reversal] = await scanAll([{ place, saved }], context)
     if (reversal?.isUnchanged === false) await revertChanges(reversal, context.signal)
   } else if (place.kind !== 'plain' || !(isSetAside || hasCopy)) throw lostCopy(place)
-  else if (hasCopy) await replaceByRename(paths.data, saved.data, aside)
+  else if (hasCopy) await replaceByRename(paths, saved.data, aside)
 
   // The marker names the folder that had the data, and an empty folder in its place would be a fault.
   const file = await readMarkerFile(paths)

@@ -4,6 +4,7 @@ import { basename, join } from 'node:path'
 import type { Volume } from '#model/volumes/volume.ts'
 import { removeTree, syncFileSystem } from '../copy/programs.ts'
 import { placeAt, type Place } from '../data/place.ts'
+import { dataFolderOf } from '../data/project-folder.ts'
 import { replaceByRename, replaceContent } from '../data/replace.ts'
 import { classifyFolder, copyAside, copyContent } from '../volumes/set-aside.ts'
 import {
@@ -56,7 +57,7 @@ export async function prepareUndo(
   const isFilled =
     !isBroken &&
     ((await hasData(path)) || (kind !== 'file' && (await hasData(join(path, 'lost+found')))))
-  if (kind === 'plain' && !isBroken) await mkdir(paths.data, { recursive: true })
+  if (kind === 'plain' && !isBroken) await mkdir(await dataFolderOf(paths), { recursive: true })
   await removeTree(outgoingPath(paths), signal)
   return {
     marker: await readMarkerFile(paths),
@@ -79,7 +80,7 @@ export async function replaceData(
   if (fixed === undefined) {
     // The last writes of the tasks belong to the copy that is set aside. A move to an empty volume does not wait.
     if (path !== outgoingPath(paths)) await syncFileSystem(paths.directory, signal)
-    return replaceByRename(paths.data, paths.incoming, path)
+    return replaceByRename(paths, paths.incoming, path)
   }
   await copyAside(paths, { folder: fixed.path, path }, signal, spared)
   await replaceContent(await placeOf(paths, fixed.path, spared), paths.incoming, signal)
@@ -99,7 +100,7 @@ export async function undoInstall(
   const path = join(paths.directory, aside)
   // Without it, the data has not been touched yet, or is back already.
   if (await exists(path)) {
-    if (fixed === undefined) await replaceByRename(paths.data, path, paths.incoming)
+    if (fixed === undefined) await replaceByRename(paths, path, paths.incoming)
     else {
       if ((await identifyFolder(fixed.path)) !== fixed.identity) return false
       // A file that cannot be deleted may be what has ended the installation. It is then still the former one.

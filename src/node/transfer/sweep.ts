@@ -6,6 +6,7 @@ import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { firstIdOf } from '#model/volumes/transfer.ts'
 import { findDataFault, volumeById, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
+import { unlinkProjectFolder } from '../data/project-folder.ts'
 import { copyAside, isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
 import { copyPath, hasEntries, readMarker, type VolumePaths } from '../volumes/volume-files.ts'
 import { readFolder } from '../volumes/volume-folder.ts'
@@ -193,6 +194,7 @@ async function removeIfEmpty(
   if (volumesNamed(view().catalog, name).some(({ home }) => home === self)) return
   // The operator's mount point or link is there for the next move.
   if (await isFixedFolder(paths)) return
+  await unlinkProjectFolder(paths)
   // The engine keeps it if a container refers to it.
   await engine.remove(name).catch(() => {})
 }

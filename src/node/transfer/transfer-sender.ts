@@ -2,6 +2,7 @@ import type { Duplex } from 'node:stream'
 import type * as z from 'zod'
 import { sleep, withTimeout } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
+import { projectPathLabel } from '#model/anonymous-volumes.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { taskById } from '#model/task.ts'
 import { haveTasksEnded } from '#model/volumes/transfer-groups.ts'
@@ -20,6 +21,7 @@ import {
 import { copyFault, diskUsage } from '../copy/programs.ts'
 import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
 import { openPlace, requireTaskView } from '../data/place.ts'
+import { dataFolderOf } from '../data/project-folder.ts'
 import { findSourceCopy } from '../data/source-copy.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'
@@ -211,7 +213,11 @@ export class TransferSender implements Disposable {
     await requireTaskView(engine, place)
     session.folder = place.path
     const bytes = await diskUsage(`${session.folder}/`, signal)
-    return { bytes, idRange: idRangeOf(dataRoot), labels: found?.labels ?? {} }
+
+    // A volume that a restore has created lacks the label by which the new home links its folder.
+    const isLinked = (await dataFolderOf(place.paths)) !== place.paths.data
+    const labels = { ...(isLinked && { [projectPathLabel]: '' }), ...found?.labels }
+    return { bytes, idRange: idRangeOf(dataRoot), labels }
   }
 
   async #stop(

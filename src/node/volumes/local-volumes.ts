@@ -17,6 +17,7 @@ import {
   type EngineVolume,
   type EngineVolumes,
 } from '../containers/engine-volumes.ts'
+import { dataFolderOf } from '../data/project-folder.ts'
 import { listSetAside } from './copy-times.ts'
 import { createFolderDirectory, listKeptFolders, pathKindOf } from './kept-folders.ts'
 import { isOnSharedFileSystem, readMountTable } from './mount-table.ts'
@@ -132,7 +133,8 @@ export class DiskVolumes implements LocalVolumes {
     const options = device === undefined ? {} : { device }
     if (opaque !== null) return { exists, hasData: true, ...opaque, ...options }
     const { record, file } = await readFolder(paths, device)
-    const link = await findRealPath(device ?? paths.data)
+    const isProject = (await dataFolderOf(paths)) !== paths.data
+    const link = isProject ? {} : await findRealPath(device ?? paths.data)
     return { ...record, ...this.#prove(file), ...options, ...link, ...(await listSetAside(paths)) }
   }
 

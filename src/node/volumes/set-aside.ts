@@ -15,6 +15,7 @@ import {
   usableBytes,
 } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
+import { dataFolderOf } from '../data/project-folder.ts'
 import { copyKeptFile, fileInCopy, pathKindOf } from './kept-folders.ts'
 import { isMountPoint, mountsBelow, readMountTable } from './mount-table.ts'
 import { readMarker, replaceFile, type VolumePaths } from './volume-files.ts'
@@ -22,9 +23,10 @@ import { hasData } from './volume-folder.ts'
 
 /** Tells what an operator has made of `_data`. A link that leads to no folder is `broken`. */
 export async function classifyFolder(
-  { data }: VolumePaths,
+  paths: VolumePaths,
   mountInfo?: string,
 ): Promise<'plain' | 'mount-point' | 'link' | 'broken'> {
+  const data = await dataFolderOf(paths)
   const stats = await lstat(data).catch(() => null)
   if (stats === null) return 'plain'
   if (!stats.isDirectory()) {
@@ -124,9 +126,10 @@ export async function setAside(
 ): Promise<boolean> {
   const kind = await classifyFolder(paths)
   const isFilled = kind !== 'broken' && (await hasData(paths.data))
+  const data = await dataFolderOf(paths)
   const note = join(paths.directory, 'emptying')
-  if (kind === 'broken') await rm(paths.data)
-  else if (isFilled && !(await isFixedFolder(paths))) await rename(paths.data, path)
+  if (kind === 'broken') await rm(data)
+  else if (isFilled && !(await isFixedFolder(paths))) await rename(data, path)
   else if (isFilled) {
     // Any later choice of data changes the marker, and so ends the validity of the note.
     const marker = JSON.stringify(await readMarker(paths))
@@ -139,6 +142,6 @@ export async function setAside(
     await flushFolder(paths.data, signal)
   }
   await rm(note, { force: true })
-  await mkdir(paths.data, { recursive: true, mode: 0o755 })
+  await mkdir(data, { recursive: true, mode: 0o755 })
   return isFilled
 }

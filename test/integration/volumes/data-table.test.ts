@@ -2,6 +2,7 @@
 import { testRow } from '#test/support/volumes/data-table.ts'
 
 testRow('a plain volume', 'with a mount inside')
+testRow("a project's folder", 'as usual')
 testRow('_data as a link', "behind a user's link")
 testRow('_data as a mount point', 'with an unmounted disk')
 testRow('o=bind', 'with files that only the task sees')

@@ -36,6 +36,12 @@ export const kinds = {
     operations: ofVolumes,
     isInRoot: true,
   },
+  "a project's folder": {
+    script: `mkdir -p a/meshd-projects/data/_data; ln -s ../../meshd-projects/data/_data ${data}`,
+    site: volume,
+    operations: ofVolumes,
+    isInRoot: true,
+  },
   '_data as a link': {
     script: `ln -s "$BASE/disk/app" ${data}`,
     site: volume,

@@ -22,6 +22,7 @@ import {
   usersOfPlaces,
   type Place,
 } from '../../data/place.ts'
+import { dataFolderOf } from '../../data/project-folder.ts'
 import { findSavedCopy, findSavedData, readBaseline } from '../../data/saved-copies.ts'
 import { isRealFolder } from '../../volumes/volume-files.ts'
 import { backupFault, interruption } from '../restic-errors.ts'
@@ -180,10 +181,12 @@ async function stageAlone(
 
   // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
   // has put there, restic would store only the link.
-  const top = place.paths.data
+  const top = await dataFolderOf(place.paths)
   const wantsLive = methodOf(source) === 'live' && place.kind !== 'file'
   const isInTop =
-    wantsLive && (await isRealFolder(top)) && (top === place.path || (await hasFiles(top, context)))
+    wantsLive &&
+    (await isRealFolder(top)) &&
+    (place.paths.data === place.path || (await hasFiles(top, context)))
   await requireTaskView(requireEngine(context).volumes, isInTop ? { ...place, path: top } : place)
   if (isInTop) return stageLive(source, top)
   return wantsLive && isHostFolder(source.place) ? stageLive(source, place.realPath) : null

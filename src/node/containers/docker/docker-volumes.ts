@@ -7,6 +7,8 @@ import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
 import { shareReads } from '#platform/runtime/shared-reads.ts'
+import { linkProjectFolder } from '../../data/project-folder.ts'
+import { volumePaths } from '../../volumes/volume-files.ts'
 import {
   boundFolderOf,
   type AnonymousVolumeSource,
@@ -21,7 +23,7 @@ import type { DockerCalls } from './calls.ts'
 import { anonymousName, imageVolumesOf, isOwnedBy, type ContainerOwner } from './container-state.ts'
 import type { DockerClient } from './docker-client.ts'
 import { MountedFiles } from './mounted-files.ts'
-import { mayBeNameForPath } from '#model/anonymous-volumes.ts'
+import { mayBeNameForPath, projectPathLabel } from '#model/anonymous-volumes.ts'
 import { AnonymousVolumes, isTakenOver, withTakenOverNames } from './anonymous-volumes.ts'
 
 /** The mounts of a container, which stay the same while its process runs. */
@@ -37,6 +39,10 @@ function ownerOf(labels: Readonly<Record<string, string>>): VolumeUser['owner'] 
   if ('com.docker.swarm.service.id' in labels) return 'swarm'
   return 'com.docker.compose.project' in labels ? 'compose' : undefined
 }
+
+/** Whether a volume stands for a project's folder. If that cannot be linked, it is as safe as any named volume. */
+const isProjectFolder = ({ labels, options = {} }: NewVolumeSettings): boolean =>
+  labels?.[projectPathLabel] !== undefined && Object.keys(options).length === 0
 
 /** The volumes of a Docker engine. */
 export class DockerVolumes implements EngineVolumes {
@@ -57,6 +63,7 @@ export class DockerVolumes implements EngineVolumes {
     )
     return Volumes ?? []
   })
+  #linking: Promise<void> | undefined
 
   constructor(owner: ContainerOwner, client: DockerClient, calls: DockerCalls, dataDir?: string) {
     this.#owner = owner
@@ -75,8 +82,23 @@ export class DockerVolumes implements EngineVolumes {
     return this.anonymous.takeOver(source)
   }
 
-  dataRoot(): Promise<string> {
-    return this.#calls.run(() => this.#client.dataRoot())
+  async dataRoot(): Promise<string> {
+    const root = await this.#calls.run(() => this.#client.dataRoot())
+    // Every operation on data begins here, so none sees a folder move.
+    await (this.#linking ??= this.#linkProjectFolders(root))
+    return root
+  }
+
+  /** Links the projects' folders that an earlier release has created, or that a crash has left half linked. */
+  async #linkProjectFolders(root: string): Promise<void> {
+    const volumes = await this.#listLocal().catch((error: unknown) => {
+      this.#linking = undefined
+      throw error
+    })
+    for (const { Name, Labels, Options } of volumes) {
+      if (!isProjectFolder({ labels: Labels, options: Options ?? {} })) continue
+      await linkProjectFolder(volumePaths(root, Name)).catch(() => {})
+    }
   }
 
   async list(): Promise<readonly string[]> {
@@ -91,13 +113,13 @@ export class DockerVolumes implements EngineVolumes {
     return info && { driver: info.Driver, options: info.Options ?? {}, labels: info.Labels ?? {} }
   }
 
-  async create(
-    Name: string,
-    { labels: Labels, options: DriverOpts }: NewVolumeSettings,
-  ): Promise<void> {
+  async create(Name: string, settings: NewVolumeSettings): Promise<void> {
+    const { labels: Labels, options: DriverOpts } = settings
     await this.#calls.run((abortSignal) =>
       this.#docker.createVolume({ Name, Labels, DriverOpts, abortSignal }),
     )
+    if (!isProjectFolder(settings)) return
+    await linkProjectFolder(volumePaths(await this.dataRoot(), Name)).catch(() => {})
   }
 
   async remove(name: string): Promise<void> {

@@ -7,6 +7,7 @@ import { projectPathLabel } from '#model/anonymous-volumes.ts'
 import type { Mount } from '#model/container-spec.ts'
 import { parseProjectFile, projectFoldersLabel } from '#model/project-data.ts'
 import { bytePathOf, unpackFiles, type ShippedEntry } from '#wire/shipped-files.ts'
+import { dataFolderOf, linkProjectFolder } from '../../data/project-folder.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
 import type { EngineVolumes } from '../engine-volumes.ts'
 import { setAccess, writeShipped, type IdOffsets } from '../write-shipped.ts'
@@ -24,7 +25,12 @@ export async function prepareProjectVolumes(
 ): Promise<void> {
   for (const { Source = '', VolumeOptions: { Labels = {} } = {} } of mounts) {
     if (Labels[projectPathLabel] === undefined) continue
-    const { directory, data } = volumePaths(await volumes.dataRoot(), Source)
+    const paths = volumePaths(await volumes.dataRoot(), Source)
+    // The engine creates the volumes that have no home. A task does not need the link.
+    await linkProjectFolder(paths).catch(() => {})
+
+    const { directory } = paths
+    const data = await dataFolderOf(paths)
     const stats = await stat(data).catch(() => null)
     if (stats?.uid !== offsets.uid || (stats.mode & 0o777) !== 0o755) continue
     if ((await readdir(data)).length > 0) continue
