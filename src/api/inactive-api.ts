@@ -1,7 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { arch, cpus, totalmem } from 'node:os'
 import type { Duplex } from 'node:stream'
-import { asData } from '#mesh/base/mesh-error.ts'
 import type { Succession } from '#mesh/wire/succession-message.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import type { ApiInfo, ApiVersion } from '#model/responses/system.ts'
@@ -31,6 +30,7 @@ import {
   writeJson,
   type RequestContext,
 } from './server/request-context.ts'
+import { supersededError } from './server/superseded-error.ts'
 import {
   alreadyMemberError,
   parseInitRequest,
@@ -138,16 +138,6 @@ const stateErrors: Readonly<Record<InactiveState, () => ApiError>> = {
       ),
     ),
   error: () => unavailable(removedText, undefined, 'use "meshctl swarm leave", then join again'),
-}
-
-/** The response of a node that has stopped, because its cluster was recovered on other machines. */
-export function supersededError({ manager }: Succession): ApiError {
-  const name = asData(manager)
-  return unavailable(
-    `This node has stopped its tasks, because ${name} has recovered its cluster`,
-    'its volumes are unchanged, and may have writes that the backup lacked',
-    `run \`meshctl swarm leave\` here, and then the command that \`meshctl swarm join-token worker\` prints on ${name}; only if ${name} is to be given up, run \`meshctl swarm init --force-new-cluster\` on the former manager`,
-  )
 }
 
 /** Returns the error of the node's state. */

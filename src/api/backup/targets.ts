@@ -280,7 +280,10 @@ function requireNew(catalog: CatalogReader, name: string): void {
 }
 
 function findNode(catalog: CatalogReader, name: string): NodeId {
-  const [node, ...others] = nodesOf(catalog).filter((it) => it.id === name || it.name === name)
+  const named = nodesOf(catalog).filter((it) => it.id === name || it.name === name)
+  // A machine that has joined again has left a node of its name, which is down.
+  const up = named.filter(({ state }) => state !== 'down')
+  const [node, ...others] = up.length > 0 ? up : named
   if (node === undefined) throw nodeNotFound(catalog, name)
   if (others.length > 0) {
     throw badRequest(`several nodes are named ${name}`, undefined, 'use the ID')

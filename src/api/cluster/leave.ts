@@ -23,7 +23,10 @@ import { findNode } from './nodes.ts'
 export const leaveSwarm: ApiHandler<'POST /swarm/leave'> = async (context, request) => {
   requireLocalCaller(request, 'leave')
   const warnings = volumeWarnings(context)
-  if (context.isManager) await leaveAsManager(context, queryFlag(request.query, 'force'), warnings)
+  // The state of a cluster that was recovered elsewhere is no loss.
+  if (context.isManager && context.deps.succession.statement === null) {
+    await leaveAsManager(context, queryFlag(request.query, 'force'), warnings)
+  }
   // Docker's clients ignore the body.
   for (const warning of warnings) context.deps.log.warn({}, warning)
   await context.deps.membership.leave()
@@ -32,6 +35,7 @@ export const leaveSwarm: ApiHandler<'POST /swarm/leave'> = async (context, reque
 
 /** Names the volumes whose home is this node. After a move, the operator may expect them elsewhere. */
 function volumeWarnings(context: ApiContext): string[] {
+  if (context.deps.succession.statement !== null) return []
   const names = volumesOf(context.localView().catalog)
     .filter(({ home, body }) => home === context.deps.node.self && !isOnSharedStorage(body))
     .map(({ name }) => name)

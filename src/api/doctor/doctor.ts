@@ -62,6 +62,7 @@ import { collectCalls } from '../networks/calls.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { sendJson, sendSlowJson } from '../server/request-context.ts'
+import { supersededError } from '../server/superseded-error.ts'
 import { doctorChecks } from './checks.ts'
 import { filteredPortsSchema } from './firewall.ts'
 import { observedPartsOf, slowQueryLimits } from './node-access.ts'
@@ -351,7 +352,11 @@ const report = shared(async (context) => {
 })
 
 export const sendReport: ApiHandler<'GET /mesh/doctor'> = async (context, request) => {
-  sendJson(request, 200, await report(context))
+  const examined = await report(context)
+  // The advice would be for a cluster that has ended, also if this node has learnt that only now.
+  const { statement } = context.deps.succession
+  if (statement !== null) throw supersededError(statement)
+  sendJson(request, 200, examined)
 }
 
 /**

@@ -17,17 +17,18 @@ import {
   updateChange,
   type CatalogKind,
 } from '#model/catalog-object.ts'
+import { findUnsatisfied } from '#model/cluster/constraint.ts'
 import { nodePresetKind } from '#model/cluster/node-preset.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { jsonEqual } from '#model/json-equal.ts'
-import { nodesOf, nodeView, type NodeView } from '#model/node.ts'
+import { nodesOf, nodeView, type NodeAttributes, type NodeView } from '#model/node.ts'
 import { receiverKind } from '#model/notify/receiver.ts'
 import type { ClusterView } from '#model/observed.ts'
 import type { LostVolume } from '#model/responses/recovery.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
-import { serviceView, servingOf, type ServiceView } from '#model/service.ts'
+import { serviceById, serviceView, servingOf, type ServiceView } from '#model/service.ts'
 import { isHomeRemoved, survivorOf } from '#model/volumes/survivors.ts'
-import { updateVolume, volumeById } from '#model/volumes/volume.ts'
+import { updateVolume, volumeById, type Volume } from '#model/volumes/volume.ts'
 import { restoredKinds } from '../cluster/restore-plan.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import { conflict } from '../server/api-error.ts'
@@ -277,6 +278,27 @@ export function lastBackupsOf(
   )
 }
 
+/**
+ * Finds the constraint because of which none of the nodes can take a volume.
+ *
+ * @param nodes - They count with the labels that the recovery gives them.
+ */
+export function findTie(
+  { Services }: Volume,
+  services: readonly ServiceView[],
+  nodes: readonly NodeAttributes[],
+): Pick<LostVolume, 'TiedBy'> {
+  const users = services.filter(({ name }) => Services.includes(name))
+  const ties = nodes.map((node) =>
+    users.flatMap(({ name: Service, template }) => {
+      const Constraint = findUnsatisfied(node, template.constraints)
+      return Constraint === undefined ? [] : { Service, Constraint }
+    }),
+  )
+  const [TiedBy] = ties.every(({ length }) => length > 0) ? ties.flat() : []
+  return TiedBy ? { TiedBy } : {}
+}
+
 /** Lists the volumes of the snapshot that have no node yet. */
 export function lostVolumesOf(
   view: ClusterView,
@@ -287,6 +309,14 @@ export function lostVolumesOf(
   const { catalog } = view
   const successorOf = (node: string | null) => formerNodes.find(({ id }) => id === node)?.successor
   const backups = lastBackupsOf(snapshot, target, (node) => successorOf(node) !== undefined)
+  const services = savedServicesOf(snapshot).map((it) => serviceById(catalog, it.id) ?? it)
+  const nodes = nodesOf(catalog)
+    .filter(({ state }) => state !== 'down')
+    .map((node) => {
+      const former = formerNodes.find(({ successor }) => successor?.id === node.id)
+      return { ...node, labels: { ...former?.labels, ...node.labels } }
+    })
+
   return objectsOf(snapshot, 'volume').flatMap((saved) => {
     const volume = typedBody('volume', catalog.get('volume', saved.id) ?? saved)
     if (!isHomeRemoved(catalog, volume)) return []
@@ -296,7 +326,7 @@ export function lostVolumesOf(
       ID: saved.id,
       ...backups.get(saved.id),
       Name: volume.Name,
-      ...(successor && { NodeID: successor.id }),
+      ...(successor ? { NodeID: successor.id } : !survivor && findTie(volume, services, nodes)),
       ...(survivor && { FoundOn: survivor.node.name }),
       ...(survivor && survivor.kind !== 'valid' && { NeedsAdoption: true }),
     }

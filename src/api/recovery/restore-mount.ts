@@ -12,11 +12,11 @@ import { servicesOf, type ServiceView } from '#model/service.ts'
 import { tasksOfNode } from '#model/task.ts'
 import { maxVolumeNameLength, volumeNamePattern } from '#model/volumes/mounts.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
-import { findNode } from '../cluster/nodes.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict, notFound } from '../server/api-error.ts'
 import { decodeBody } from '../server/decode.ts'
 import { sendJson } from '../server/request-context.ts'
+import { findPlace } from '../volumes/lookup.ts'
 import { chooseBackup, isNamedBy, timeOrId } from './choose-backup.ts'
 
 const text = z.string().min(1).max(300)
@@ -108,7 +108,7 @@ export const restoreMount: ApiHandler<'POST /mesh/backups/restore'> = async (con
 }
 
 function destinationOf(context: ApiContext, view: ClusterView, reference: string): NodeView {
-  const { id } = findNode(view, reference, context.deps.node.self)
+  const id = findPlace(view, reference, context.deps.node.self)
   const node = nodeById(view.catalog, id) as NodeView
   if (node.state === 'down') {
     throw conflict(`cannot restore on ${node.name}`, 'it is down', 'choose another with --node')

@@ -1,5 +1,4 @@
 // Reads the state of a lost cluster from a backup target.
-import { nodeId } from '#mesh/base/ids.ts'
 import { causeOf, describeFault, isFault, quote } from '#mesh/base/mesh-error.ts'
 import type { RepositoryAccess } from '#model/backup/access.ts'
 import { parseTargetAddress } from '#model/backup/address.ts'
@@ -13,7 +12,6 @@ import { outageAsInterruption } from '#node/backup/restic-errors.ts'
 import type { Restic } from '#node/backup/restic.ts'
 import { isInterruption } from '#node/backup/run/repeat.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
-import { findNode } from '../cluster/nodes.ts'
 import {
   decodeSnapshot,
   maxSnapshotBytes,
@@ -23,6 +21,7 @@ import {
 import { requireManagersOf } from '../cluster/snapshot.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { ApiError, badRequest, missing, unavailable } from '../server/api-error.ts'
+import { findPlace } from '../volumes/lookup.ts'
 import { matchesAt } from './choose-backup.ts'
 import { savedTargetOf, type ReachedTarget } from './recovery-plan.ts'
 
@@ -93,7 +92,7 @@ async function reachTarget(
   const place = {
     Address,
     ...(address.kind === 'node' && {
-      StoreNode: nodeId(findNode(view, address.node, context.deps.node.self).id),
+      StoreNode: findPlace(view, address.node, context.deps.node.self),
     }),
     ...(address.kind === 'sftp' && { HostKeys: (await scanHostKeys(address)).join('\n') }),
   }

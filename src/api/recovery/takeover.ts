@@ -1,4 +1,5 @@
 // What a recovery does because it runs on a machine that has outlived the lost cluster.
+import type { NodeId } from '#mesh/base/ids.ts'
 import { signSuccession } from '#mesh/identity/succession.ts'
 import type { Change } from '#mesh/catalog/types.ts'
 import { typedBody } from '#model/catalog-object.ts'
@@ -11,12 +12,12 @@ import { parseTargetAddress } from '#model/backup/address.ts'
 import { waitForView } from '#node/state/wait-for-view.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
 import { requireLocalCaller } from '../cluster/leave.ts'
-import { findNode } from '../cluster/nodes.ts'
 import type { ClusterSnapshot } from '../cluster/snapshot-file.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { bodiesOf, lastBackupsOf, objectsOf } from './recovery-plan.ts'
+import { findPlace } from '../volumes/lookup.ts'
+import { bodiesOf, findTie, lastBackupsOf, objectsOf, savedServicesOf } from './recovery-plan.ts'
 
 /** Longest wait for this node's report of the volumes that it had. It reports none that it lacks. */
 const maxReportWaitMs = 10_000
@@ -50,7 +51,7 @@ export function requireLostManagers(
 
   const address = parseTargetAddress(Address)
   if ('problem' in address || address.kind !== 'node') return
-  if (findNode(view, address.node, self).id === self) return
+  if (findPlace(view, address.node, self) === self) return
   throw conflict(
     `cannot read the backups at ${Address}`,
     'without a manager, a node reads only the backups on its own disk',
@@ -83,11 +84,25 @@ export function planTakeover(
 
   const survivors = nodesOf(view.catalog).filter(({ id }) => id === self || isUp(view, id))
   const backups = lastBackupsOf(snapshot, target, (node) => node === self)
+  const services = savedServicesOf(snapshot)
+  // In the new cluster, this node is the only one, has another id, and is a manager.
+  const nodes = survivors
+    .filter(({ id }) => id === self)
+    .map((node) => ({ ...node, id: '' as NodeId, role: 'manager' as const }))
+
   const Volumes = objectsOf(snapshot, 'volume').flatMap((saved): LostVolume[] => {
-    const { Name, Home } = typedBody('volume', saved)
+    const volume = typedBody('volume', saved)
+    const { Name, Home } = volume
     if (Home === null) return []
     const home = survivors.find(({ id }) => id === Home)
-    return [{ ID: saved.id, Name, ...backups.get(saved.id), ...(home && { FoundOn: home.name }) }]
+    return [
+      {
+        ID: saved.id,
+        Name,
+        ...backups.get(saved.id),
+        ...(home ? { FoundOn: home.name } : findTie(volume, services, nodes)),
+      },
+    ]
   })
 
   const Takeover = {

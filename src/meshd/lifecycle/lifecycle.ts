@@ -12,10 +12,10 @@ import {
 import {
   inactiveApi,
   inactiveUpgrade,
-  supersededError,
   type InactiveNode,
   type InactiveState,
 } from '#api/inactive-api.ts'
+import { supersededError } from '#api/server/superseded-error.ts'
 import type { AuditLog } from '#api/recorders/audit-log.ts'
 import { unavailable } from '#api/server/api-error.ts'
 import type { ApiDeps, MembershipCommands } from '#api/server/deps.ts'

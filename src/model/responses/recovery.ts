@@ -158,6 +158,8 @@ export interface LostVolume {
   readonly BackupAt?: string
   /** The run of that backup has a shrunken one, so an operator must choose the run. */
   readonly HasShrunkenRun?: true
+  /** A constraint of one of its services that keeps its backup from every node. */
+  readonly TiedBy?: { readonly Service: string; readonly Constraint: string }
   /** The name of a node that still has its valid copy. No backup is then restored. */
   readonly FoundOn?: string
   /**

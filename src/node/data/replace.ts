@@ -22,7 +22,7 @@ import { copyKeptFile, fileInCopy, keptFileCommand } from '../volumes/kept-folde
 import { copyContent, setAside } from '../volumes/set-aside.ts'
 import { exists, isRealFolder, type VolumePaths } from '../volumes/volume-files.ts'
 import { fileSystemsOf, type Place } from './place.ts'
-import { dataFolderOf } from './project-folder.ts'
+import { dataFolderOf } from '../volumes/project-folder.ts'
 
 interface RoomOptions {
   /** What setting the present data aside takes. By default, all of it is copied. */

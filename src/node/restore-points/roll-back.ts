@@ -17,7 +17,7 @@ import { walkTrees } from '../copy/tree-walk.ts'
 import { forAll, isUnchanged } from '../data/consistent-copy.ts'
 import { foreignUsersOf } from '../data/foreign-users.ts'
 import { usersOfPlaces, type Place } from '../data/place.ts'
-import { dataFolderOf } from '../data/project-folder.ts'
+import { dataFolderOf } from '../volumes/project-folder.ts'
 import {
   keepingCommands,
   replaceByRename,

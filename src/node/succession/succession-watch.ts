@@ -95,6 +95,8 @@ export class SuccessionWatch implements Disposable {
   /** The absent members at whose address a node of another cluster has answered last. */
   readonly foreignNodes = new Set<string>()
   readonly formerMembership: FormerMembership | null
+  /** The statement because of which this node is stopping its tasks, if there is one. */
+  statement: Succession | null = null
   readonly #deps: SuccessionWatchDeps
   readonly #found = Promise.withResolvers<Succession>()
   readonly #scope = new DisposableStack()
@@ -189,6 +191,7 @@ export class SuccessionWatch implements Disposable {
     if (this.#scope.disposed || statement === undefined) return
     if (statement.clusterId === this.#overruled || !supersedes(statement, identity)) return
     this.#scope.dispose()
+    this.statement = statement
     await remember(this.#deps, statement, false)
     this.#found.resolve(statement)
   }

@@ -4,7 +4,7 @@ import { basename, join } from 'node:path'
 import type { Volume } from '#model/volumes/volume.ts'
 import { removeTree, syncFileSystem } from '../copy/programs.ts'
 import { placeAt, type Place } from '../data/place.ts'
-import { dataFolderOf } from '../data/project-folder.ts'
+import { dataFolderOf } from '../volumes/project-folder.ts'
 import { replaceByRename, replaceContent } from '../data/replace.ts'
 import { classifyFolder, copyAside, copyContent } from '../volumes/set-aside.ts'
 import {

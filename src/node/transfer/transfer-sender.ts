@@ -21,7 +21,7 @@ import {
 import { copyFault, diskUsage } from '../copy/programs.ts'
 import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
 import { openPlace, requireTaskView } from '../data/place.ts'
-import { dataFolderOf } from '../data/project-folder.ts'
+import { dataFolderOf } from '../volumes/project-folder.ts'
 import { findSourceCopy } from '../data/source-copy.ts'
 import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'

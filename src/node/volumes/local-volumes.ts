@@ -17,7 +17,7 @@ import {
   type EngineVolume,
   type EngineVolumes,
 } from '../containers/engine-volumes.ts'
-import { dataFolderOf } from '../data/project-folder.ts'
+import { dataFolderOf } from './project-folder.ts'
 import { listSetAside } from './copy-times.ts'
 import { createFolderDirectory, listKeptFolders, pathKindOf } from './kept-folders.ts'
 import { isOnSharedFileSystem, readMountTable } from './mount-table.ts'

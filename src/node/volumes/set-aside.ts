@@ -15,7 +15,7 @@ import {
   usableBytes,
 } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
-import { dataFolderOf } from '../data/project-folder.ts'
+import { dataFolderOf } from './project-folder.ts'
 import { copyKeptFile, fileInCopy, pathKindOf } from './kept-folders.ts'
 import { isMountPoint, mountsBelow, readMountTable } from './mount-table.ts'
 import { readMarker, replaceFile, type VolumePaths } from './volume-files.ts'

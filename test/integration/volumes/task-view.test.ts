@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { test } from 'node:test'
-import { dumpCommand } from '#node/backup/run/dump.ts'
+import { shellCommand } from '#node/backup/run/shell-command.ts'
 import { findHiddenFolder } from '#node/containers/task-mounts.ts'
 import { shellIn } from '#test/support/volumes/file-tree.ts'
 
@@ -66,12 +66,12 @@ for (const [name, [before, inTask, after, expected]] of Object.entries(cases)) {
 }
 
 function run(command: string): string {
-  const [shell = '', ...args] = dumpCommand(command)
+  const [shell = '', ...args] = shellCommand(command)
   const { status, stdout } = spawnSync(shell, args, { encoding: 'utf8' })
   return `${status} ${stdout}`
 }
 
-test('a dump fails if any command of its pipe does, also where /bin/sh lacks pipefail', () => {
+test('a dump or a check fails if any command of its pipe does, also where /bin/sh lacks pipefail', () => {
   assert.equal(run('(echo half; exit 3) | cat'), '3 half\n')
   assert.equal(run(`printf '%s' "it's $#" | cat # a comment`), "0 it's 0")
 })

@@ -230,6 +230,8 @@ test('a dump is stored and verified, and retention keeps the verified one', asyn
   await label('mesh.backup.dump=echo other')
   for (const _ of [1, 2]) await ctl('backup', 'run', 'db')
   assert.match(await failureOf('backup', 'verify', 'db'), /mesh.backup.verify exited with 1/)
+  await label('mesh.backup.verify=(exit 3) | cat')
+  assert.match(await failureOf('backup', 'verify', 'db'), /mesh.backup.verify exited with 3/)
   assert.deepEqual(
     (await backups()).filter((it) => it.startsWith('dump')),
     ['dump unrestorable', 'dump verified'],

@@ -1,5 +1,6 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { randomUUID } from 'node:crypto'
+import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { countOf, listOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
 import type {
@@ -247,12 +248,23 @@ const warnOfOlderState = (
       `the backup of ${Volume} is newer than that of the state. If its services or secrets changed in between, repeat that change, or run \`meshctl volume restore ${Volume} --at ${state.TakenAt}\``,
   )
 
+type Tie = NonNullable<LostVolume['TiedBy']>
+
+const describeTie = ({ Service, Constraint }: Tie): string =>
+  `no node fits the constraint ${Constraint} of ${Service}`
+
+const adviseOnTie = ({ Service, Constraint }: Tie): string =>
+  `run \`meshctl service update --detach --constraint-rm ${quoteShellWord(Constraint)} ${Service}\` or join a node that fits, and repeat this command`
+
 function describeVolume(
-  { Name, FoundOn, NeedsAdoption, BackupAt, HasShrunkenRun }: LostVolume,
+  { Name, FoundOn, NeedsAdoption, BackupAt, HasShrunkenRun, TiedBy }: LostVolume,
   now: string,
 ): string {
   if (!FoundOn && BackupAt === undefined) {
     return `The state lists no backup of volume ${Name}, so it waits unless the target has one.`
+  }
+  if (TiedBy !== undefined) {
+    return `Volume ${Name} is not restored yet, because ${describeTie(TiedBy)}. Afterwards, ${adviseOnTie(TiedBy)}.`
   }
   if (!FoundOn && HasShrunkenRun) {
     return `Volume ${Name} waits for your choice, because its last run has a shrunken backup.`
@@ -299,12 +311,20 @@ async function restoreVolumes(
 ): Promise<void> {
   const { client, io, command } = session
   const transfers = new Map<string, string>()
-  const start = async ({ ID, Name, NodeID, FoundOn }: LostVolume): Promise<void> => {
+  const start = async ({ ID, Name, NodeID, FoundOn, TiedBy }: LostVolume): Promise<void> => {
     if (FoundOn !== undefined) throw undecided(Name, FoundOn)
     // It may have started with another volume of its task, or in an earlier attempt.
     const [current] = await client.call('GET /mesh/volumes/{}', ID)
     if (current?.Transfer !== undefined) transfers.set(current.Transfer.ID, Name)
     if (current?.Transfer !== undefined || current?.Home !== current?.HomeID) return
+
+    if (TiedBy !== undefined) {
+      const cause = { why: describeTie(TiedBy), hint: adviseOnTie(TiedBy) }
+      throw new CommandError(exitCodes.conflict, {
+        what: `no node can take volume ${Name}`,
+        ...cause,
+      })
+    }
 
     const request = { At, Node: NodeID }
     const options = { query: { command }, body: request }

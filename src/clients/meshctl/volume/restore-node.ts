@@ -107,10 +107,6 @@ export async function restoreNode(
 
   const undecided = others.filter(({ Failover }) => Failover === 'manual')
   if (failed.size === 0 && undecided.length === 0) return
-  // The confirmed plan has succeeded, but it has scrolled away by now.
-  if (failed.size === 0 && transfers.size > 0) {
-    return io.err(`warning: services still wait for ${namesOf(undecided)}; see above\n`)
-  }
   throw new CommandError(exitCodes.error, {
     what: `services still wait for ${namesOf([...failed, ...undecided])}`,
     why: 'see above',

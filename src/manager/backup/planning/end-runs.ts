@@ -8,6 +8,7 @@ import {
   isShrunken,
   repositoriesOf,
   runErrorOf,
+  unrestorableOf,
   updateRepository,
   type Backup,
   type BackupRepository,
@@ -345,8 +346,16 @@ function afterPruning(
   }
 
   const isPruned = !run.Pruning?.IsReadOnly && Removed.length < maxRemovedBackups
-  const confirmed = withConfirmation(body, isPruned, nowMs)
+  const confirmed = withoutTrialOfLostBackup(withConfirmation(body, isPruned, nowMs))
   return end(withoutExpired({ ...subject, body: confirmed }, input), record)
+}
+
+/** Forgets a failed trial restore whose backup the target has lost. The new backup shares no data with it, and is tried next. */
+function withoutTrialOfLostBackup(body: BackupRepository): BackupRepository {
+  const tried = unrestorableOf(body)
+  if (tried?.MissingSinceMs === undefined || tried.IsUnreadable) return body
+  const { verify: _, ...Outcomes } = body.Outcomes
+  return { ...body, Outcomes }
 }
 
 const countOf = ({ Backups, Expired = [] }: BackupRepository): number =>

@@ -10,7 +10,7 @@ export interface RunGroups {
   readonly ofTask: (subject: BackupSubject) => readonly BackupSubject[]
   /** The volumes that a run takes with a subject: those of its task, and of its stack if they share a schedule. */
   readonly ofRun: (subject: BackupSubject) => readonly BackupSubject[]
-  /** Whether a subject is copied as for a restore point. Dumps, replicas and the other methods are not. */
+  /** Whether a subject is copied as for a restore point. Dumps, a volume for each replica and the other methods are not. */
   readonly isAtInstant: (subject: BackupSubject) => boolean
 }
 
@@ -55,7 +55,7 @@ const isPlainCopy = ({ volume, users, settings, body }: BackupSubject): boolean 
   body.Mount === undefined &&
   settings.method === 'pause' &&
   settings.dump === null &&
-  users.every(({ mount }) => !mount.isPerSlot && mount.class !== 'replicated')
+  users.every(({ mount }) => !mount.isPerSlot)
 
 /** Groups the subjects that no label excludes. */
 export function runGroupsOf(subjects: readonly BackupSubject[]): RunGroups {

@@ -5,6 +5,7 @@ import { hash32 } from '#mesh/base/hash.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import type { BackupSubject } from '#model/backup/planning/coverage.ts'
 import type { BackupRepository } from '#model/backup/repository.ts'
+import { targetKind } from '#model/backup/target.ts'
 import { memoize, typedBody } from '#model/catalog-object.ts'
 import { activeReleasesOf, releaseIdOf } from '#model/releases/release.ts'
 import { volumesOf } from '#model/volumes/volume.ts'
@@ -76,12 +77,13 @@ const specDigestOf = memoize((service: StoredObject) => ({
   digest: hash32(JSON.stringify(typedBody('service', service).Spec)),
 }))
 
-/** Returns a digest of what a deploy, a removal or a failover changes. */
+/** Returns a digest of what a deploy, a removal, a failover or the update of a target changes. */
 export const stateDigestOf = (catalog: CatalogReader): number =>
   hash32(
     [
       catalog.list('service').map((it) => specDigestOf(it).digest),
       ['secret', 'config'].flatMap((kind) => catalog.list(kind).map(({ id }) => id)),
+      catalog.list(targetKind).map(({ version }) => version),
       volumesOf(catalog).map(({ id, home, epoch }) => `${id} ${home} ${epoch}`),
       // A release that is saved before its end would be restored as failed.
       ...activeReleasesOf(catalog).map(releaseIdOf),
@@ -90,10 +92,15 @@ export const stateDigestOf = (catalog: CatalogReader): number =>
 
 /** Returns when the state is due because it has changed, or Infinity. After a failure, its retries decide. */
 export function changedStateDueMs(
-  { StateDigest, Run, Outcomes }: BackupRepository,
+  { StateDigest, Run, Outcomes, Backups }: BackupRepository,
   catalog: CatalogReader,
   nowMs: number,
 ): number {
   const isIdle = Run === undefined && Outcomes.backup?.Result === 'succeeded'
-  return isIdle && StateDigest !== stateDigestOf(catalog) ? nowMs + changeDelayMs : Infinity
+  if (!isIdle || StateDigest === stateDigestOf(catalog)) return Infinity
+
+  // A recovery continues with the saved targets, and their change is one command that no others follow.
+  const savedAtMs = Backups[0]?.AtMs ?? 0
+  const hasNewTarget = catalog.list(targetKind).some(({ updatedAtMs }) => updatedAtMs > savedAtMs)
+  return hasNewTarget ? nowMs : nowMs + changeDelayMs
 }

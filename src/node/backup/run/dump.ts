@@ -12,6 +12,7 @@ import { dataRemedies } from '#model/remedies.ts'
 import { lastLineOf } from '../../containers/container-engine.ts'
 import { backupFault } from '../restic-errors.ts'
 import { createScratch, emptyFault, poll, requireSpace } from './run-context.ts'
+import { remedyForExit, shellCommand } from './shell-command.ts'
 import { stepDeadline, type BackupContext, type RunItem } from './run-context.ts'
 
 const maxStartWaitMs = 300_000
@@ -23,28 +24,8 @@ const spaceCheckBytes = 4 << 20
  * clearly after that.
  */
 const wakeDelaysMs = [8000, 15_000, 45_000]
-/** The exit code of a shell whose command was ended by SIGPIPE. */
-const brokenPipeCode = 141
 /** Greatest length of a compressed stream without content. */
 const maxEmptyStreamBytes = 64
-
-/**
- * Runs its argument with `pipefail`, so that `pg_dumpall | gzip` fails if its first command does. The dash
- * of Debian 12 and Ubuntu lacks that option, so bash takes its place if the image has it.
- */
-const shellScript = `
-if (set -o pipefail) 2>/dev/null; then exec /bin/sh -c "set -o pipefail; $1"; fi
-if command -v bash >/dev/null 2>&1; then exec bash --posix -O xpg_echo -o pipefail -c "$1"; fi
-exec /bin/sh -c "$1"`
-
-/** Returns the words that run the value of `mesh.backup.dump`. */
-export const dumpCommand = (command: string): string[] => [
-  '/bin/sh',
-  '-c',
-  shellScript,
-  'sh',
-  command,
-]
 
 /**
  * Runs a service's dump command in its task, and writes the output to the file `dump` in a new
@@ -107,7 +88,7 @@ export async function runDump(
   const signal = AbortSignal.any([limit.signal, ended.signal])
 
   await using file = await open(path, 'w', 0o644)
-  const spec = { Cmd: dumpCommand(command), Env: [], User: '', WorkingDir: '' }
+  const spec = { Cmd: shellCommand(command), Env: [], User: '', WorkingDir: '' }
   const access = await context.taskAccess(task.id)
   const dump = await access.exec({ ...spec, AttachStdin: false, Terminal: null }, signal)
 
@@ -132,10 +113,7 @@ export async function runDump(
   const line = (task.spec.settings.Secrets ?? []).length > 0 ? null : lastLineOf(errors)
   const detail = line === null ? '' : `: ${maskLastLine(line, task.spec.env)}`
   if (code !== 0) {
-    return backupFault(
-      `mesh.backup.dump exited with ${code}${detail}`,
-      code === brokenPipeCode ? dataRemedies.readAllInput : undefined,
-    )
+    return backupFault(`mesh.backup.dump exited with ${code}${detail}`, remedyForExit(code))
   }
   if (bytes > maxEmptyStreamBytes || hasContent(await readFile(path))) return null
   return emptyFault(

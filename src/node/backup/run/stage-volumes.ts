@@ -22,7 +22,7 @@ import {
   usersOfPlaces,
   type Place,
 } from '../../data/place.ts'
-import { dataFolderOf } from '../../data/project-folder.ts'
+import { dataFolderOf } from '../../volumes/project-folder.ts'
 import { findSavedCopy, findSavedData, readBaseline } from '../../data/saved-copies.ts'
 import { isRealFolder } from '../../volumes/volume-files.ts'
 import { backupFault, interruption } from '../restic-errors.ts'

@@ -15,6 +15,7 @@ import { backupFault, interruption, soundsUnreachable } from '../restic-errors.t
 import { restoreForTrial } from '../restore.ts'
 import { isInterruption, repeatInterrupted } from './repeat.ts'
 import { createScratch, stepDeadline, requireEngine } from './run-context.ts'
+import { remedyForExit } from './shell-command.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** One service's check of one restored volume. */
@@ -137,5 +138,5 @@ async function runCheck(restored: readonly RestoredMount[], context: BackupConte
   )
   if (code === 0) return
   const detail = line === null ? '' : `: ${maskLastLine(line, check.Env)}`
-  throw backupFault(`mesh.backup.verify exited with ${code}${detail}`)
+  throw backupFault(`mesh.backup.verify exited with ${code}${detail}`, remedyForExit(code))
 }

@@ -15,6 +15,7 @@ import { readLastLine } from '../../containers/docker/log.ts'
 import type { EngineVolumes } from '../../containers/engine-volumes.ts'
 import { ContainerPauses, type ContainerPausesOptions } from '../../data/container-pauses.ts'
 import type { TaskPause } from '../../data/pause.ts'
+import { shellCommand } from './shell-command.ts'
 
 /** A command in a container of its own, with restored folders in place of the volumes. */
 export interface CheckRequest extends Omit<TrialCheck, 'Target' | 'IsDump'> {
@@ -76,7 +77,7 @@ export class DockerVolumeEngine implements VolumeEngine {
     const [newest] = await this.#list(ofService)
     const options = {
       Image: newest?.ImageID ?? this.#options.pulls.idOf(request.Image) ?? request.Image,
-      Entrypoint: ['/bin/sh', '-c', Command],
+      Entrypoint: shellCommand(Command),
       Env: [...Env],
       User,
       WorkingDir,

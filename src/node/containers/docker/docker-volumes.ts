@@ -7,7 +7,7 @@ import { cleanPath, containsPath } from '#model/formats/posix-path.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { NodeError } from '#model/node-errors.ts'
 import { shareReads } from '#platform/runtime/shared-reads.ts'
-import { linkProjectFolder } from '../../data/project-folder.ts'
+import { linkProjectFolder } from '../../volumes/project-folder.ts'
 import { volumePaths } from '../../volumes/volume-files.ts'
 import {
   boundFolderOf,

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Succession } from '#mesh/wire/succession-message.ts'
 import type { Clock } from '#mesh/base/clock.ts'
 import { systemClock } from '#platform/runtime/system-clock.ts'
 import { nodeId } from '#mesh/base/ids.ts'
@@ -205,6 +206,15 @@ test('a manager leaves by force although it has become the last manager meanwhil
     return propose(...proposal)
   }
   assert.equal((await server.call('POST', '/swarm/leave?force=1')).status, 200)
+})
+
+test('a former manager that is still stopping says so in the doctor, and may leave', async () => {
+  const statement = { manager: 'n2' } as Succession
+  const succession = { formerMembership: null, foreignNodes: new Set<string>(), statement }
+  const membership = { leave: async () => {}, recover: async () => '', takeOver: async () => {} }
+  await using server = await startApi({ succession, membership }, { nodes: ['n1'] })
+  assert.match((await server.call('GET', '/mesh/doctor')).text, /n2 has recovered its cluster/)
+  assert.equal((await server.call('POST', '/swarm/leave')).status, 200)
 })
 
 test('does not remove a node that is promoted concurrently', async () => {

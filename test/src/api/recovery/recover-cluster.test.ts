@@ -201,6 +201,34 @@ test('the plan gives the age of no backup on a lost machine, nor of an incomplet
   assert.equal(Date.parse((json as RecoveryPlan).Volumes[0]?.BackupAt ?? ''), 1000)
 })
 
+test('the plan says that a constraint ties a volume to a lost node, until that is removed', async () => {
+  await using cluster = await loseCluster(async (lost) => {
+    const { mesh } = lost.api
+    await lost.meshctl('service', 'update', '-d', '--constraint-add', 'node.labels.was==n3', 'db')
+    for (const it of volumesOf(mesh.view().catalog)) {
+      mesh.apply([updateVolume(it, { ...it.body, Home: lost.node(2) })])
+    }
+    for (const it of repositoriesOf(mesh.view().catalog)) {
+      mesh.apply([updateRepository(mesh.view().catalog, { ...it, Backups: [backupAt(1000, 1)] })])
+    }
+  })
+  const recover = (...flags: string[]) => cluster.meshctl('cluster', 'recover', Address, ...flags)
+  const { out } = await recover()
+  assert.match(out, /data is not restored yet, because no node fits .* node.labels.was==n3 of db/)
+  assert.deepEqual(cluster.volumes(), [])
+
+  assert.match((await recover('--yes')).err, /no node can take volume data[^]*--constraint-rm/)
+  await cluster.meshctl('service', 'update', '-d', '--constraint-rm', 'node.labels.was==n3', 'db')
+  assert.match((await recover()).out, /Volume data gets the data of its last backup/)
+})
+
+test('the address of a target means the node of that name which is up', async () => {
+  await using cluster = await startCluster(new Map([['node:n1/cluster', []]]), ['n1', 'n1'])
+  cluster.api.mesh.setMember(cluster.node(1), 'dead')
+  const { err } = await cluster.meshctl('cluster', 'recover', 'node:n1')
+  assert.match(err, /node:n1 has no backup of a cluster's state/)
+})
+
 test('a recovery signs that it has taken over, and a drill does not', async () => {
   await using cluster = await loseCluster()
   const statement = () => clusterOf(cluster.catalog())?.body.Succession

@@ -97,7 +97,8 @@ test('one command fails over what waits for a node, and names what it leaves alo
   assert.deepEqual(cluster.volumes(), before)
 
   const done = await cluster.restore('node/n2 --yes')
-  assert.equal(done.code, 0, done.err)
+  assert.equal(done.code, 1, done.err)
+  assert.match(done.err, /error: services still wait for pages/)
   assert.deepEqual(cluster.namesOn(1), ['pages', 'old', 'keys2'])
   assert.match((await cluster.restore('node/n2 --yes')).err, /error: services still wait for pages/)
 })

@@ -7,6 +7,7 @@ import { isCondition } from '#manager/health/condition.ts'
 import { completenessOn } from '#model/backup/complete-runs.ts'
 import { allowedUse } from '#model/backup/planning/grants.ts'
 import { repositoriesOf } from '#model/backup/repository.ts'
+import { getBody } from '#model/catalog-object.ts'
 import { namespaceLabel } from '#model/docker.ts'
 import { BackupCluster } from '#test/support/backup/backup-cluster.ts'
 import { examinationOf } from '#test/support/fakes/examination.ts'
@@ -76,6 +77,15 @@ describe("a stack's run", () => {
     ] as const) {
       assert.equal(startShop(1, { [label]: value }).running.length, 1, label)
     }
+  })
+
+  test('has the volume that several replicas share on its home', () => {
+    const cluster = startShop()
+    const { Spec } = getBody(cluster.catalog, 'service', 'web') ?? assert.fail()
+    cluster.mesh.putService('web', { ...Spec, Mode: { Replicated: { Replicas: 3 } } })
+    runOnce(cluster)
+    const [rows, files] = ['rows', 'files'].map((it) => cluster.repository(it).Run?.Shared)
+    assert.deepEqual([files, rows?.Size], [rows, 2])
   })
 
   test('on two nodes gets its instant once both are ready', () => {
@@ -155,6 +165,12 @@ describe("a stack's run", () => {
       cluster.settle(30_000)
       assert.equal(isSaving(), true)
     }
+
+    endOtherRuns(cluster)
+    cluster.nowMs += 1000
+    cluster.addTarget('offsite', { Schedule: '@hourly' })
+    cluster.settle()
+    assert.equal(isSaving(), true)
   })
 })
 
@@ -181,6 +197,34 @@ for (const [fate, lose] of Object.entries({
         [['no backup reaches target offsite', true]],
       )
     }
+  })
+}
+
+for (const [fate, isLost] of [
+  ['has lost', true],
+  ['still has', false],
+] as const) {
+  test(`a failed trial ${isLost ? 'is repeated' : 'stands'} after a new backup, if the target ${fate} the tried one`, () => {
+    const cluster = new BackupCluster()
+    cluster.addVolume('rows', 1)
+    cluster.putService('db', ['rows'])
+    cluster.addTarget()
+    cluster.settle()
+    cluster.settle(minute)
+    cluster.reportRun('rows')
+    cluster.request('verify', 'rows')
+    cluster.reportRun('rows', failure)
+    assert.equal(cluster.report('rows').Status, 'unrestorable')
+
+    const Missing = isLost ? idsOf(cluster, 'rows') : []
+    cluster.settle(2 * minute)
+    cluster.request('backup', 'rows')
+    cluster.reportRun('rows', { Result: 'stored', ID: 'refilled', AtMs: cluster.nowMs })
+    cluster.reportRun('rows', { Result: 'succeeded', Missing })
+    assert.deepEqual(
+      [cluster.report('rows').Status, cluster.running],
+      isLost ? ['ok', ['verify rows']] : ['unrestorable', []],
+    )
   })
 }
 

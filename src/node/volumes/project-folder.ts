@@ -3,7 +3,7 @@
 import { lstat, mkdir, readlink, realpath, rename, rmdir, symlink, unlink } from 'node:fs/promises'
 import { basename, dirname, join, relative } from 'node:path'
 import { dataFolder } from '#model/volumes/folders.ts'
-import { isMountPoint, mountsBelow, readMountTable } from '../volumes/mount-table.ts'
+import { isMountPoint, mountsBelow, readMountTable } from './mount-table.ts'
 import {
   exists,
   hasEntries,
@@ -11,7 +11,7 @@ import {
   syncFolder,
   unlessMissing,
   type VolumePaths,
-} from '../volumes/volume-files.ts'
+} from './volume-files.ts'
 
 const projectFolders = 'meshd-projects'
 

@@ -3,7 +3,11 @@ import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { dataFolderOf, linkProjectFolder, unlinkProjectFolder } from '#node/data/project-folder.ts'
+import {
+  dataFolderOf,
+  linkProjectFolder,
+  unlinkProjectFolder,
+} from '#node/volumes/project-folder.ts'
 import { volumePaths } from '#node/volumes/volume-files.ts'
 
 /** Creates the data root `docker` with one volume, which has the file `rows`. */
