@@ -42,7 +42,7 @@ import {
   readTaskSockets,
 } from '#node/network/tasks/task-sockets.ts'
 import { isServedElsewhere } from '#node/routing/serving-tasks.ts'
-import { DiskVolumes } from '#node/volumes/local-volumes.ts'
+import { DiskVolumes } from '#node/data/disk-volumes.ts'
 import { DockerCalls } from '#node/containers/docker/calls.ts'
 import type { EngineNetworks } from '#node/containers/engine-networks.ts'
 import { systemAliasHost } from '#node/edge-aliases/alias-host.ts'

@@ -160,6 +160,24 @@ describe('imports', () => {
     )
   })
 
+  test("only src/node/data asks a node's disk whether a name is a kept folder", () => {
+    const outside = /^src\/(?:api|node\/(?!data\/))/
+    const isOutside = (path: string): boolean => outside.test(path)
+    const onDisk = pathsMatching(/from 'node:fs/).filter(isOutside)
+    assert.deepEqual(pathsMatching(/\bpathKindOf\(/).filter(isOutside), [])
+    assert.deepEqual(
+      pathsMatching(/\bisKeptFolder\(/).filter((path) => onDisk.includes(path)),
+      [
+        // The layout of a backup, which the node need not have.
+        'src/node/backup/run/trial-restore.ts',
+        // A filter of the catalog's names.
+        'src/node/transfer/sweep.ts',
+        // `volumePaths` only joins names.
+        'src/node/volumes/volume-files.ts',
+      ],
+    )
+  })
+
   test('only one file binds native functions', () => {
     const binding = /dlopen\(|dlsym\(|new DynamicLibrary|registerCallback\(/
     assert.deepEqual(pathsMatching(binding), ['src/platform/kernel/native.ts'])

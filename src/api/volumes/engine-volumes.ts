@@ -5,10 +5,10 @@ import * as z from 'zod'
 import { sleep } from '#mesh/base/clock.ts'
 import type { PrunedVolumes } from '#model/responses/objects.ts'
 import { taskById } from '#model/task.ts'
-import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { dataRootOf } from '#node/containers/docker/docker-client.ts'
 import { emptyFolder, removeTree } from '#node/copy/programs.ts'
+import { forgetKeptFolder } from '#node/data/removal.ts'
 import { unlinkProjectFolder } from '#node/volumes/project-folder.ts'
 import { isMountPoint, readMountTable } from '#node/volumes/mount-table.ts'
 import { classifyFolder, partialCopyPath } from '#node/volumes/set-aside.ts'
@@ -65,12 +65,12 @@ const volumesSchema = z.object({
 export async function removeEngineVolume(context: ApiContext, name: string): Promise<void> {
   const { engine, deps } = context
   if (engine === null) return
-  if (isKeptFolder(name)) {
+  const findDataRoot = async (): Promise<string> => {
     const info = await engine.optionalJson('/info')
     if (!info) throw unavailable(`${name} was not removed`, 'the engine does not respond')
-    await removeTree(volumePaths(dataRootOf(info), name).directory)
-    return deps.refreshVolume(name)
+    return dataRootOf(info)
   }
+  if (await forgetKeptFolder(name, findDataRoot)) return deps.refreshVolume(name)
 
   const startedMs = deps.clock.monotonicMs()
   let isDetached = false

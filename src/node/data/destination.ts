@@ -6,7 +6,7 @@ import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import { boundFolderOf, isPlainVolume, type EngineVolumes } from '../containers/engine-volumes.ts'
 import { copyFault } from '../copy/programs.ts'
-import { createFolderDirectory, pathKindOf, requireOutsideEngine } from '../volumes/kept-folders.ts'
+import { createFolderDirectory, pathKindOf, requireOutsideEngine } from './kept-folders.ts'
 import { volumePaths } from '../volumes/volume-files.ts'
 import { placeAt, type Place } from './place.ts'
 

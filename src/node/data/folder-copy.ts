@@ -10,7 +10,7 @@ import {
 import type { CopyCommand } from '../copy/commands.ts'
 import { emptyFolder } from '../copy/programs.ts'
 import { passCommand, type CopyPass } from '../copy/rsync.ts'
-import { fileInCopy, keptFileCommand } from '../volumes/kept-folders.ts'
+import { fileInCopy, keptFileCommand } from './kept-folders.ts'
 import { hasEntries } from '../volumes/volume-files.ts'
 import type { Place } from './place.ts'
 

@@ -18,8 +18,8 @@ import {
   usableBytes,
 } from '../copy/programs.ts'
 import { passCommand, requireRsync } from '../copy/rsync.ts'
-import { copyKeptFile, fileInCopy, keptFileCommand } from '../volumes/kept-folders.ts'
-import { copyContent, setAside } from '../volumes/set-aside.ts'
+import { copyKeptFile, fileInCopy, keptFileCommand } from './kept-folders.ts'
+import { copyAside, copyContent, setAside } from '../volumes/set-aside.ts'
 import { exists, isRealFolder, type VolumePaths } from '../volumes/volume-files.ts'
 import { fileSystemsOf, type Place } from './place.ts'
 import { dataFolderOf } from '../volumes/project-folder.ts'
@@ -112,6 +112,17 @@ export async function replacePlainData(
   await setAside(paths, aside, signal)
   await rename(copy, await dataFolderOf(paths))
   await syncFileSystems([paths.data], signal)
+}
+
+/** Copies a fixed folder or a kept file to `aside`, which exists only once the copy is complete. */
+export function copyPlaceAside(place: Place, aside: string, signal: AbortSignal): Promise<void> {
+  const { kind, paths, path, realPath, excluded } = place
+  const fillWithFile = async (partial: string): Promise<void> => {
+    await copyKeptFile(realPath, fileInCopy(partial, path), signal)
+    await syncFileSystems([partial], signal)
+  }
+  const fill = kind === 'file' ? fillWithFile : undefined
+  return copyAside(paths, { folder: path, path: aside, fill }, signal, excluded)
 }
 
 /** Replaces the content of a fixed folder, or of a kept file, by that of a copy, and flushes it. */

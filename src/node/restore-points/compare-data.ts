@@ -7,7 +7,7 @@ import { copyFault } from '../copy/programs.ts'
 import { walkTrees } from '../copy/tree-walk.ts'
 import { forAll, isUnchanged } from '../data/consistent-copy.ts'
 import { findSavedCopy, readBaseline } from '../data/saved-copies.ts'
-import { fileInCopy } from '../volumes/kept-folders.ts'
+import { fileInCopy } from '../data/kept-folders.ts'
 import { readOrigin } from '../volumes/volume-origin.ts'
 import { openCopiedVolume, type StepContext } from './step-context.ts'
 

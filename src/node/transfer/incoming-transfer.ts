@@ -31,7 +31,7 @@ import { waitForView } from '../state/wait-for-view.ts'
 import { StreamInterruptedError } from '../streams/framed-socket.ts'
 import { StreamRefusedError } from '../streams/node-streams.ts'
 import { createPipe } from '../streams/pipe.ts'
-import { copyWithoutData } from '../volumes/kept-folders.ts'
+import { copyWithoutData } from '../data/kept-folders.ts'
 import {
   copyPath,
   exists,

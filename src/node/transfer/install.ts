@@ -5,8 +5,8 @@ import type { Volume } from '#model/volumes/volume.ts'
 import { removeTree, syncFileSystem } from '../copy/programs.ts'
 import { placeAt, type Place } from '../data/place.ts'
 import { dataFolderOf } from '../volumes/project-folder.ts'
-import { replaceByRename, replaceContent } from '../data/replace.ts'
-import { classifyFolder, copyAside, copyContent } from '../volumes/set-aside.ts'
+import { copyPlaceAside, replaceByRename, replaceContent } from '../data/replace.ts'
+import { classifyFolder, copyContent } from '../volumes/set-aside.ts'
 import {
   exists,
   readMarkerFile,
@@ -82,8 +82,9 @@ export async function replaceData(
     if (path !== outgoingPath(paths)) await syncFileSystem(paths.directory, signal)
     return replaceByRename(paths, paths.incoming, path)
   }
-  await copyAside(paths, { folder: fixed.path, path }, signal, spared)
-  await replaceContent(await placeOf(paths, fixed.path, spared), paths.incoming, signal)
+  const place = await placeOf(paths, fixed.path, spared)
+  await copyPlaceAside(place, path, signal)
+  await replaceContent(place, paths.incoming, signal)
 }
 
 /**

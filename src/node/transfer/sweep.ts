@@ -1,14 +1,14 @@
 // Removes what transfers leave in a volume's directory, once the catalog shows that it is safe.
-import { readdir, rename, rm, stat } from 'node:fs/promises'
+import { rename, rm, stat } from 'node:fs/promises'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { firstIdOf } from '#model/volumes/transfer.ts'
+import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { findDataFault, volumeById, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { removeTree } from '../copy/programs.ts'
-import { unlinkProjectFolder } from '../volumes/project-folder.ts'
-import { copyAside, isFixedFolder, partialCopyPath, setAside } from '../volumes/set-aside.ts'
-import { copyPath, hasEntries, readMarker, type VolumePaths } from '../volumes/volume-files.ts'
+import { removeEmptyVolume } from '../data/removal.ts'
+import { copyAside, partialCopyPath, setAside } from '../volumes/set-aside.ts'
+import { copyPath, readMarker, type VolumePaths } from '../volumes/volume-files.ts'
 import { readFolder } from '../volumes/volume-folder.ts'
 import { undoInstall } from './install.ts'
 import type { TransferContext } from './transfer-context.ts'
@@ -58,7 +58,9 @@ export async function sweepVolume(
   if (wasIncoming || wasMoved) context.onChanged(name)
   const hasExpired = await expireOldCopies(context, name, paths, signal)
   if (hasExpired) context.onChanged(name)
-  if (wasIncoming || hasExpired) await removeIfEmpty(context, name, paths)
+  const isHome = (): boolean =>
+    volumesNamed(context.view().catalog, name).some(({ home }) => home === context.self)
+  if (wasIncoming || hasExpired) await removeEmptyVolume(context.engine, { name, paths }, isHome)
   return outcome !== 'running'
 }
 
@@ -182,19 +184,4 @@ async function expireOldCopies(
     log.info({ volume: name, path }, 'the old copy was removed')
   }
   return expired.length > 0
-}
-
-async function removeIfEmpty(
-  { view, self, engine }: TransferContext,
-  name: string,
-  paths: VolumePaths,
-): Promise<void> {
-  if (isKeptFolder(name)) return
-  if ((await readdir(paths.directory)).length > 1 || (await hasEntries(paths.data))) return
-  if (volumesNamed(view().catalog, name).some(({ home }) => home === self)) return
-  // The operator's mount point or link is there for the next move.
-  if (await isFixedFolder(paths)) return
-  await unlinkProjectFolder(paths)
-  // The engine keeps it if a container refers to it.
-  await engine.remove(name).catch(() => {})
 }

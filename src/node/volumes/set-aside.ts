@@ -16,7 +16,6 @@ import {
 } from '../copy/programs.ts'
 import { runPass } from '../copy/rsync.ts'
 import { dataFolderOf } from './project-folder.ts'
-import { copyKeptFile, fileInCopy, pathKindOf } from './kept-folders.ts'
 import { isMountPoint, mountsBelow, readMountTable } from './mount-table.ts'
 import { readMarker, replaceFile, type VolumePaths } from './volume-files.ts'
 import { hasData } from './volume-folder.ts'
@@ -93,10 +92,17 @@ async function flushFolder(folder: string, signal: AbortSignal): Promise<void> {
   await syncFileSystems([folder, ...mounts.map((mount) => join(folder, mount))], signal)
 }
 
+interface AsideCopy {
+  readonly folder: string
+  readonly path: string
+  /** Fills an empty folder with the copy, and flushes it. By default it gets the content of `folder`. */
+  readonly fill?: ((partial: string) => Promise<void>) | undefined
+}
+
 /** Copies a fixed folder to `path`, which exists only once the copy is complete. */
 export async function copyAside(
   paths: VolumePaths,
-  { folder, path }: { readonly folder: string; readonly path: string },
+  { folder, path, fill }: AsideCopy,
   signal: AbortSignal,
   excluded?: TreeParts,
 ): Promise<void> {
@@ -104,10 +110,7 @@ export async function copyAside(
   await removeTree(partial, signal)
   await requireSpaceForCopy(paths, folder, signal, excluded)
   await mkdir(partial)
-  if ((await pathKindOf(folder)) === 'file') {
-    await copyKeptFile(await realpath(folder), fileInCopy(partial, folder), signal)
-    await syncFileSystem(partial, signal)
-  } else await copyContent(folder, partial, signal, { excluded })
+  await (fill ? fill(partial) : copyContent(folder, partial, signal, { excluded }))
   await rename(partial, path)
   await syncFileSystem(path, signal)
 }

@@ -15,20 +15,14 @@ import { Controller } from '#platform/runtime/controller.ts'
 import { untilAborted } from '#platform/runtime/deadline.ts'
 import { removeTrees } from '../../copy/commands.ts'
 import type { DataAccess } from '../../data/access.ts'
+import { bindScratchRoot, copyRoot, scratchRoot } from '../../data/scratch-folders.ts'
 import { interruption } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
 import { BackupCopies } from './backup-copies.ts'
 import { restoreMount } from './node-mounts.ts'
 import { pruneBackups } from './prune-backups.ts'
 import { isInterruption } from './repeat.ts'
-import {
-  bindScratchRoot,
-  copyRoot,
-  scratchRoot,
-  type BackupContext,
-  type RunDeps,
-  type RunItem,
-} from './run-context.ts'
+import type { BackupContext, RunDeps, RunItem } from './run-context.ts'
 import { takeBackups } from './take-backup.ts'
 import { verifyBackups } from './trial-restore.ts'
 

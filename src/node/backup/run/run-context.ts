@@ -1,8 +1,6 @@
 // What the steps of a run share.
-import { createHash } from 'node:crypto'
-import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { sleep, type Clock } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Log } from '#mesh/base/log.ts'
@@ -14,7 +12,7 @@ import { deadline, type Deadline } from '#platform/runtime/deadline.ts'
 import type { TaskAccess } from '../../containers/task-access.ts'
 import { removeTree, usableBytes } from '../../copy/programs.ts'
 import { isHostFolder, type Place } from '../../data/place.ts'
-import { volumePaths } from '../../volumes/volume-files.ts'
+import { findScratchRoot } from '../../data/scratch-folders.ts'
 import type { ImageBackup } from '../image-backups.ts'
 import { backupFault } from '../restic-errors.ts'
 import type { Restic } from '../restic.ts'
@@ -99,26 +97,6 @@ export const stepDeadline = (
     backupFault(`${step} did not end within ${limitMs / 60_000} minutes`),
   )
 
-/** The folder that holds the scratch folders of all bind mounts. */
-export const bindScratchRoot = (dataRoot: string): string => join(dataRoot, 'meshd-backup')
-
-const detachedScratchRoot = (dataRoot: string, source: string): string =>
-  join(bindScratchRoot(dataRoot), createHash('sha256').update(source).digest('hex'))
-
-/**
- * The folder that holds the scratch folders of runs. That of a volume is beside its data.
- *
- * @param source - The name of a volume, or the path of a bind mount.
- */
-export const scratchRoot = (dataRoot: string, source: string): string =>
-  source.startsWith('/')
-    ? detachedScratchRoot(dataRoot, source)
-    : join(volumePaths(dataRoot, source).directory, 'backup')
-
-/** The folder of a volume's copy, which may outlast its run. */
-export const copyRoot = (dataRoot: string, source: string): string =>
-  `${scratchRoot(dataRoot, source)}-copy`
-
 /** Returns a folder on the disk that takes a place's copy or dump. */
 export const diskOf = async (place: Place, context: BackupContext): Promise<string> =>
   isHostFolder(place) ? requireEngine(context).volumes.dataRoot() : place.paths.directory
@@ -130,16 +108,12 @@ export async function createScratch(
   name: 'staged' | 'restored',
 ): Promise<string> {
   const dataRoot = await requireEngine(context).volumes.dataRoot()
-  // The backup of a deleted volume is tried too.
-  const hasDirectory =
-    !volume.startsWith('/') && existsSync(volumePaths(dataRoot, volume).directory)
-  const root = (hasDirectory ? scratchRoot : detachedScratchRoot)(dataRoot, volume)
+  const root = await findScratchRoot(dataRoot, volume)
   const remove = (): Promise<void> => removeTree(root)
   await remove()
   context.scope.defer(remove)
   // With `userns-remap`, an unprivileged user mounts a trial restore.
-  if (!hasDirectory) await mkdir(dirname(root), { mode: 0o711, recursive: true })
-  await mkdir(root, { mode: 0o711 })
+  await mkdir(root, { mode: 0o711, recursive: true })
   await mkdir(join(root, name), { mode: 0o700 })
   return join(root, name)
 }

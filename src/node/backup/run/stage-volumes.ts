@@ -24,19 +24,13 @@ import {
 } from '../../data/place.ts'
 import { dataFolderOf } from '../../volumes/project-folder.ts'
 import { findSavedCopy, findSavedData, readBaseline } from '../../data/saved-copies.ts'
+import { copyRoot } from '../../data/scratch-folders.ts'
 import { isRealFolder } from '../../volumes/volume-files.ts'
 import { backupFault, interruption } from '../restic-errors.ts'
 import { BackupCopy } from './backup-copies.ts'
 import { writeDump } from './dump.ts'
 import { makeCopies } from './make-copies.ts'
-import {
-  copyRoot,
-  diskOf,
-  createScratch,
-  poll,
-  stepDeadline,
-  requireEngine,
-} from './run-context.ts'
+import { diskOf, createScratch, poll, stepDeadline, requireEngine } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
 /** What restic reads: the entry `name` of the folder `parent`. */

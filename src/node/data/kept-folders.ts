@@ -19,7 +19,7 @@ import { dataRemedies } from '#model/remedies.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import type { CopyCommand } from '../copy/commands.ts'
 import { copyFault, runCopyProgram } from '../copy/programs.ts'
-import { folderDirectories, replaceFile, volumePaths } from './volume-files.ts'
+import { folderDirectories, replaceFile, volumePaths } from '../volumes/volume-files.ts'
 
 /** The file in a folder's directory that has its path. The directory's own name is a hash. */
 const pathFile = 'path'
