@@ -4,7 +4,9 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { connect, createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { nameForPath } from '#model/anonymous-volumes.ts'
+import type { Machine } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
+import { eventually } from '#test/support/eventually.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
 import { ok, succeeded } from '#test/support/meshctl.ts'
 import { execInTask, waitForSingleTask, type Scenario } from '../engines/scenario-context.ts'
@@ -59,8 +61,10 @@ export const projectMounts: Scenario = {
       return machine.engine.docker('exec', '--user=0', containerId, 'sh', '-c', script)
     }
 
+    let home: Machine
     try {
       await succeeded(deploy(1))
+      home = (await waitForSingleTask(fixture, 'laptop_app')).machine
       await asRoot('printf "order " >/var/db/orders')
 
       // No task has written to /modules, so it follows the image.
@@ -80,6 +84,13 @@ export const projectMounts: Scenario = {
     } finally {
       await ok(n1, 'stack', 'rm', 'laptop')
     }
+
+    // No prune could take the project's folder, because the engine cannot remove its volume.
+    const { engine } = home
+    assert.ok(engine)
+    await eventually(() =>
+      assert.rejects(engine.docker('volume', 'rm', volumes[0] ?? ''), /outside/),
+    )
     await ok(n1, 'volume', 'rm', ...volumes)
   },
 }
