@@ -24,8 +24,6 @@ export interface VolumeUser extends ForeignWriter {
   readonly isOwnTask: boolean
   readonly isWriter: boolean
   readonly isPaused: boolean
-  /** Its health check has not passed yet. */
-  readonly isStarting: boolean
 }
 
 /** The anonymous volume of a task's container, and the kept volume that is to get its files. */

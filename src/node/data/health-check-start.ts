@@ -5,6 +5,7 @@
 export interface HealthSchedule {
   readonly Config: { readonly Healthcheck?: { readonly Interval?: number } | null }
   readonly State: {
+    readonly StartedAt?: string
     readonly Health?: { readonly Log?: readonly { readonly End: string }[] | null }
   }
 }
@@ -20,10 +21,11 @@ export const maxHealthCheckStartMs = pauseDelayMs + checkStartMs
 
 /** Whether a pause that is requested now could meet the start of a health check. */
 export function isHealthCheckStarting({ Config, State }: HealthSchedule, nowMs: number): boolean {
-  const lastCheck = State.Health?.Log?.at(-1)
-  if (lastCheck === undefined) return false
+  // The first check is due one interval after the start.
+  const since = State.Health && (State.Health.Log?.at(-1)?.End ?? State.StartedAt)
+  if (!since) return false
 
   const intervalMs = (Config.Healthcheck?.Interval ?? 0) / 1e6 || defaultIntervalMs
-  const dueInMs = Date.parse(lastCheck.End) + intervalMs - nowMs
+  const dueInMs = Date.parse(since) + intervalMs - nowMs
   return -checkStartMs < dueInMs && dueInMs < Math.min(pauseDelayMs, intervalMs / 2)
 }

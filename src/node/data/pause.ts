@@ -1,5 +1,4 @@
 // Keeps this node's tasks from writing to some places while a copy is finished.
-import { sleep, type Clock } from '#mesh/base/clock.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import type { EngineVolumes, VolumeUser } from '../containers/engine-volumes.ts'
 import { copyFault } from '../copy/programs.ts'
@@ -23,15 +22,11 @@ export interface PauseContext {
     /** See `ContainerPauses.pause`. */
     pause(ids: readonly string[]): Promise<TaskPause>
   }
-  readonly clock: Clock
   readonly signal: AbortSignal
 }
 
 /** A step that needs the data at rest. `signal` aborts when that ends. */
 export type QuietStep = (signal: AbortSignal) => Promise<void>
-
-const maxStartWaitMs = 120_000
-const startCheckPeriodMs = 200
 
 /** How often a step is tried while tasks start or stop. */
 const maxAttempts = 3
@@ -67,7 +62,8 @@ async function attemptPause(
   step: QuietStep,
   context: PauseContext,
 ): Promise<boolean> {
-  const ids = (await waitForStartedWriters(places, context)).map(({ id }) => id)
+  context.signal.throwIfAborted()
+  const ids = (await writersOf(places, context)).map(({ id }) => id)
   const run = async (signal: AbortSignal): Promise<boolean> => {
     // A task that has started meanwhile may be what has failed the step.
     const failure = await step(signal).catch((error: Error) => error)
@@ -90,24 +86,4 @@ async function attemptPause(
     `the copy did not end within a pause of ${maxPauseMs / 1000} s, so the tasks of ${names} were thawed`,
     dataRemedies.avoidPause,
   )
-}
-
-/** Lists the writers once none is starting. After a pause, the engine no longer grants a health check its start period. */
-async function waitForStartedWriters(
-  places: readonly Place[],
-  context: PauseContext,
-): Promise<VolumeUser[]> {
-  const { clock, signal } = context
-  const deadlineMs = clock.monotonicMs() + maxStartWaitMs
-  for (;;) {
-    signal.throwIfAborted()
-    const writers = await writersOf(places, context)
-    const starting = writers.find(({ isStarting }) => isStarting)
-    if (starting === undefined) return writers
-    if (clock.monotonicMs() >= deadlineMs) {
-      const minutes = maxStartWaitMs / 60_000
-      throw copyFault(`task ${starting.name} is still starting after ${minutes} minutes`)
-    }
-    await sleep(clock, startCheckPeriodMs, signal)
-  }
 }

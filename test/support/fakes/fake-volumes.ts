@@ -142,6 +142,5 @@ export const volumeUser = (fields: Partial<VolumeUser>): VolumeUser => ({
   isOwnTask: true,
   isWriter: true,
   isPaused: false,
-  isStarting: false,
   ...fields,
 })

@@ -180,9 +180,11 @@ const tasksOnCopies = ({ changeSet, point, services }: OwnerPass): TaskView[] =>
     .filter((service) => mountsCopy(changeSet.catalog, point, service))
     .flatMap(({ id }) => changeSet.tasksOf(id))
 
-/** Stops the writers that do not serve, as in a crash loop. A pause would cost a task its start period. */
+/** Stops the writers that do not serve, as in a crash loop, if the deploy replaces them. The others are paused. */
 function stopIdleWriters(pass: OwnerPass): void {
   for (const task of tasksOnCopies(pass)) {
+    const next = pass.changeSet.service(task.serviceId)?.body.Spec.TaskTemplate
+    if (next !== undefined && isSameContainer(task.body.Spec, next)) continue
     const isIdle = task.isRunnable && mayRun(task) && task.state !== 'running'
     if (isIdle && task.body.JobIteration === undefined) stopTask(pass.changeSet, task, 'superseded')
   }

@@ -12,7 +12,6 @@ import { isHeld, volumeById, type VolumeView } from '#model/volumes/volume.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { literalPattern, sizeExclusions } from '../../copy/exclusions.ts'
 import { diskUsage, queryTree } from '../../copy/programs.ts'
-import type { Quieting } from '../../data/consistent-copy.ts'
 import { whilePaused, writersOf, type QuietStep } from '../../data/pause.ts'
 import {
   isHostFolder,
@@ -29,7 +28,7 @@ import { isRealFolder } from '../../volumes/volume-files.ts'
 import { backupFault, interruption } from '../restic-errors.ts'
 import { BackupCopy } from './backup-copies.ts'
 import { writeDump } from './dump.ts'
-import { makeCopies } from './make-copies.ts'
+import { makeCopies, type BackupQuieting } from './make-copies.ts'
 import { diskOf, createScratch, poll, stepDeadline, requireEngine } from './run-context.ts'
 import type { BackupContext, RunItem } from './run-context.ts'
 
@@ -65,7 +64,7 @@ const maxStopWaitMs = 600_000
 
 /**
  * Stages the volumes of a run. Those that need a copy get it at one instant. A volume fails alone,
- * unless that copy fails.
+ * unless the copy fails before the pause.
  *
  * @param items - Each volume is staged once, for all its targets.
  * @returns By the name of each repository, its data or the error.
@@ -246,7 +245,7 @@ async function hasFiles(folder: string, { signal }: BackupContext): Promise<bool
 }
 
 /** Returns the way in which the method of a run keeps the tasks from the data. */
-function quietingOf(sources: readonly VolumeSource[], context: BackupContext): Quieting {
+function quietingOf(sources: readonly VolumeSource[], context: BackupContext): BackupQuieting {
   const isStopping = sources.some((source) => methodOf(source) === 'stop')
   if (isStopping && sources.every(({ item }) => item.Mount !== undefined)) {
     throw backupFault('the method stop needs a kept volume', dataRemedies.pauseOrDump)
@@ -254,6 +253,7 @@ function quietingOf(sources: readonly VolumeSource[], context: BackupContext): Q
   return {
     // A node cannot tell whether the data on another has changed, and their pauses must overlap.
     isForAll: isStopping || sources.some(({ item }) => item.Run.Instant || !item.Run.Shared),
+    isPause: !isStopping,
     whileQuiet: (places, step) =>
       isStopping
         ? whileStopped(sources, step, context)
@@ -270,7 +270,7 @@ async function stageCopies(
   sources: readonly VolumeSource[],
   isKept: (source: VolumeSource) => boolean,
   context: BackupContext,
-): Promise<[string, StagedData][]> {
+): Promise<[string, StagedData | Error][]> {
   if (sources.length === 0) return []
   const instant = sources[0]?.item.Run.Instant
   if (instant?.AtMs !== undefined) {
@@ -294,16 +294,17 @@ async function stageCopies(
   }
 
   const unpaused = await findUnpausedWriters(sources, context)
-  await makeCopies([...copies.keys()], quieting, context, instant && context.awaitInstant)
-  for (const [copy, source] of copies) if (isKept(source)) wanted.add(copy)
+  const awaitInstant = instant && context.awaitInstant
+  const failures = await makeCopies([...copies.keys()], quieting, context, awaitInstant)
+  for (const [copy, source] of copies) if (isKept(source) && !failures.has(copy)) wanted.add(copy)
 
-  return [...copies].map(([{ root, isBuiltOn, baseline }, source]) => [
+  return [...copies].map(([copy, source]) => [
     source.item.Name,
-    {
-      parent: root,
+    failures.get(copy) ?? {
+      parent: copy.root,
       name: '_data',
-      isBuiltOn,
-      digest: baseline?.digest,
+      isBuiltOn: copy.isBuiltOn,
+      digest: copy.baseline?.digest,
       unpaused: unpaused.get(source) ?? [],
     },
   ])

@@ -21,6 +21,8 @@ export interface ContainerOwner {
 /** The name that the engine gives to an anonymous volume. */
 export const anonymousName: RegExp = /^[0-9a-f]{64}$/
 
+const defaultHealthIntervalNs = 30e9
+
 const addressLabel = 'mesh.address'
 const neverStarted = '0001-01-01T00:00:00Z'
 
@@ -97,10 +99,18 @@ export function hasTaskName(
   return name === undefined || names.includes(`/${name}`)
 }
 
-/** Converts the response of `GET /containers/{id}/json`. */
-export function stateOf(info: ContainerInspectInfo, lastLine: string | null): ContainerState {
+/**
+ * Converts the response of `GET /containers/{id}/json`.
+ *
+ * @param wasHealthy - A check has passed, which the engine's short log may no longer have.
+ */
+export function stateOf(
+  info: ContainerInspectInfo,
+  lastLine: string | null,
+  wasHealthy = false,
+): ContainerState {
   const { State } = info
-  const health = checkedHealthOf(info)
+  const health = checkedHealthOf(info, wasHealthy)
   const imageVolumes = imageVolumesOf(info)
   const hasExited = State.Status === 'exited' || State.Status === 'dead'
   return {
@@ -179,11 +189,29 @@ function healthOf(status: string | undefined): ContainerState['health'] {
  * differs from a listing's, so the agent keeps inspecting: no event follows if the checks do fail.
  * See `test/findings/docker-pause-marks-unhealthy.sh`.
  */
-function checkedHealthOf({ State, Config }: ContainerInspectInfo): ContainerState['health'] {
+function checkedHealthOf(
+  info: ContainerInspectInfo,
+  wasHealthy: boolean,
+): ContainerState['health'] {
+  const { State, Config } = info
   if (State.Health?.Status !== 'unhealthy' || !State.Running) return healthOf(State.Health?.Status)
   const { FailingStreak, Log } = State.Health
-  if (FailingStreak >= (Config.Healthcheck?.Retries || defaultHealthRetries)) return 'unhealthy'
-  return Log?.some(({ ExitCode }) => ExitCode === 0) ? 'healthy' : 'starting'
+  const hasPassed = wasHealthy || Log?.some(({ ExitCode }) => ExitCode === 0)
+  const hasFailed = FailingStreak >= (Config.Healthcheck?.Retries || defaultHealthRetries)
+  if (hasPassed) return hasFailed ? 'unhealthy' : 'healthy'
+  return hasFailed && !isInStartPeriod(info) ? 'unhealthy' : 'starting'
+}
+
+/**
+ * Whether the last check came too early to end a container that has never been healthy: in its start period, or in
+ * the retries after that. The engine grants that time only to a container that it has not paused.
+ */
+function isInStartPeriod({ State, Config }: ContainerInspectInfo): boolean {
+  const { StartPeriod, Interval, Retries } = Config.Healthcheck ?? {}
+  if (!StartPeriod) return false
+  const retriesNs = ((Retries || defaultHealthRetries) - 1) * (Interval || defaultHealthIntervalNs)
+  const ageMs = Date.parse(State.Health?.Log?.at(-1)?.Start ?? '') - Date.parse(State.StartedAt)
+  return ageMs < (StartPeriod + retriesNs) / 1e6
 }
 
 /**

@@ -136,6 +136,8 @@ export class DockerEngine implements ContainerEngine {
   readonly #scoped: ScopedNetworks
   readonly #deps: DockerEngineDeps & InterruptionDeps
   readonly #startChecks: StartChecks
+  /** The running containers that have passed a health check, and so have no start period left. */
+  readonly #onceHealthy = new Set<string>()
   readonly #events: readonly DockerEvents[]
   readonly #watchers = new Set<Watcher>()
   #isRootless = false
@@ -172,6 +174,7 @@ export class DockerEngine implements ContainerEngine {
       inspect: (id) => this.#findOwned(id),
       access: (info) => this.#accessOf(info),
       onVerdict: (id) => this.#report(id),
+      isPaused: (id) => this.#deps.pausedForBackup?.has(id) === true,
     })
 
     const follow = (filters: Record<string, string[]>): DockerEvents =>
@@ -349,6 +352,7 @@ export class DockerEngine implements ContainerEngine {
 
   async remove(id: string): Promise<void> {
     this.#startChecks.remove(id)
+    this.#onceHealthy.delete(id)
     const info = await this.#findOwned(id)
     if (info === null) return
     await this.volumes.files?.settleContainer(id)
@@ -363,6 +367,7 @@ export class DockerEngine implements ContainerEngine {
     const info = await this.#findOwned(id)
     if (info?.State.Running !== true && info?.State.Status !== 'created') {
       this.#startChecks.remove(id)
+      this.#onceHealthy.delete(id)
     }
     if (info === null) return null
     await this.volumes.files?.follow(info).catch((error: unknown) => {
@@ -373,7 +378,8 @@ export class DockerEngine implements ContainerEngine {
       )
     })
     if (this.#deps.pausedForBackup?.has(info.Id)) info.State.Paused = false
-    const state = this.#startChecks.apply(stateOf(info, null))
+    const state = this.#startChecks.apply(stateOf(info, null, this.#onceHealthy.has(id)))
+    if (state.health === 'healthy') this.#onceHealthy.add(id)
     if (state.running && (await this.#deps.relay?.isLost(info.Config.Labels))) {
       return { ...state, hasLostSocket: true }
     }

@@ -155,7 +155,6 @@ export class DockerVolumes implements EngineVolumes {
       isOwnTask: isOwnedBy(container, this.#owner),
       isWriter: container.Mounts.some((mount) => mount.RW && isWanted(mount)),
       isPaused: container.State === 'paused',
-      isStarting: container.Status.includes('health: starting'),
     }))
   }
 

@@ -37,6 +37,8 @@ interface StartChecksDeps {
   readonly inspect: (id: string) => Promise<ContainerInspectInfo | null>
   readonly access: (info: ContainerInspectInfo) => Promise<TaskAccess>
   readonly onVerdict: (id: string) => void
+  /** Whether a copy pauses the container, or is about to. Engine 20.10 is slow to thaw one whose exec is starting. */
+  readonly isPaused: (id: string) => boolean
 }
 
 /**
@@ -82,7 +84,8 @@ export class StartChecks {
       if (pauseMs === null || !(checks.isEarly || isInStartPeriod)) return
 
       const isLeftToEngine = checks.hasStartInterval && StartInterval > 0 && isInStartPeriod
-      const hasPassed = !isLeftToEngine && (await this.#passes(info).catch(() => false))
+      const isSkipped = isLeftToEngine || this.#deps.isPaused(id)
+      const hasPassed = !isSkipped && (await this.#passes(info).catch(() => false))
       if (hasPassed) return this.#followEngine(info, checks)
       await sleep(clock, Math.max(pauseMs, isLeftToEngine ? minInspectPauseMs : 0))
     }

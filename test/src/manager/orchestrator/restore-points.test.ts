@@ -193,6 +193,20 @@ test('a restore of one volume leaves the restore points as copies, which no roll
   assert.equal(chooseStackRestorePoint(shop.catalog, 'shop'), undefined)
 })
 
+test('a writer that is still starting runs on, if the deploy does not replace it', () => {
+  const shop = new Shop()
+  shop.slowImages.add('db')
+  shop.report(shop.tasksOf('db')[0] ?? assert.fail(), 'failed')
+  shop.wait(10_000)
+  const startingIds = () =>
+    shop.tasksOf('db').flatMap((it) => (it.isRunnable && it.state === 'starting' ? it.id : []))
+  const before = startingIds()
+
+  shop.release({ web: 'v2' })
+  shop.finish('copying')
+  assert.deepEqual([shop.point.Phase, before.length, startingIds()], ['finishing', 1, before])
+})
+
 test('a writer in a crash loop is stopped for the copy', () => {
   const shop = new Shop()
   shop.release({ web: 'v2' })

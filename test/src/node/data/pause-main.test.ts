@@ -78,4 +78,6 @@ test('a health check counts as starting from just before it is due until its pro
   assert.deepEqual(startsAt(200, [0, 90, 110]), [110])
   assert.deepEqual(startsAt(0, [2000, 30_000]), [30_000])
   assert.equal(isHealthCheckStarting({ Config: {}, State: {} }, 0), false)
+  const State = { StartedAt: new Date(0).toISOString(), Health: { Log: [] } }
+  assert.equal(isHealthCheckStarting({ Config: {}, State }, 30_000), true)
 })

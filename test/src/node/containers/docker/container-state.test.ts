@@ -41,6 +41,26 @@ test('a container that a pause has marked unhealthy is so only once its checks f
   assert.notEqual(inspect(1, 0, 1).revision, inspect(2, 0, 1, 1).revision)
 })
 
+/** The health of a container with a start period of 60 s, which a pause has marked unhealthy. */
+const healthAt = (lastCheckMs: number, wasHealthy = false) => {
+  const Log = [{ ExitCode: 1, Output: '', Start: new Date(lastCheckMs).toISOString() }]
+  const Health = { Status: 'unhealthy', FailingStreak: 9, Log }
+  const info = {
+    State: { Status: 'running', Running: true, StartedAt: new Date(0).toISOString(), Health },
+    Config: { Labels: {}, Healthcheck: { Retries: 3, Interval: 2e9, StartPeriod: 60e9 } },
+    HostConfig: {},
+    NetworkSettings: {},
+  }
+  return stateOf(info as unknown as ContainerInspectInfo, null, wasHealthy).health
+}
+
+test('a container that was paused in its start period keeps that period, and its retries', () => {
+  assert.deepEqual(
+    [healthAt(20_000), healthAt(63_000), healthAt(64_000), healthAt(20_000, true)],
+    ['starting', 'starting', 'unhealthy', 'unhealthy'],
+  )
+})
+
 test('only a timeout among the checks that made a container unhealthy is reported', () => {
   assert.equal(inspect(3, -1, -1, -1).timedOutCheckAtMs, 1)
   assert.equal(inspect(2, 0, 1, -1).timedOutCheckAtMs, 2)
