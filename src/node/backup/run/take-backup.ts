@@ -95,8 +95,8 @@ async function keepsBase(
 ): Promise<boolean> {
   const { Base } = item.Run
   if (Base === undefined) return false
-  const mayBeSkipped = copies.digestOfBase(item) !== undefined
-  if (!item.IsNextRequested || !mayBeSkipped || (await restic.hasSnapshot(Base))) return true
+  const needsLook = item.IsNextRequested && copies.digestOfBase(item) !== undefined
+  if (!needsLook || (await restic.hasSnapshot(Base))) return true
   copies.forgetUpload(item)
   return false
 }
