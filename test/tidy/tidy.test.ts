@@ -170,8 +170,8 @@ describe('imports', () => {
       [
         // The layout of a backup, which the node need not have.
         'src/node/backup/run/trial-restore.ts',
-        // A filter of the catalog's names.
-        'src/node/transfer/sweep.ts',
+        // `markForDating` only reads the catalog and a record.
+        'src/node/volumes/copy-times.ts',
         // `volumePaths` only joins names.
         'src/node/volumes/volume-files.ts',
       ],
