@@ -606,8 +606,10 @@ export interface ServiceDeploy {
   readonly HadEnded?: true
   /** The volumes and folders that its former version writes to. Absent if there are none. */
   readonly Data?: readonly string[]
-  /** How that data differed from the restore point when the former version had stopped. Null if that is not known. */
+  /** The digest of that data when the former version had stopped. Null if that is not known. */
   readonly Digest?: string | null
+  /** What `Digest` covers. */
+  readonly Compared?: ComparedData
   readonly Comparison?: DataComparison
   /** Why it is `failing` or `returning`. */
   readonly Cause?: UpdateCause
@@ -617,12 +619,20 @@ export interface ServiceDeploy {
   readonly Obstacle?: string
 }
 
-/** A request to the homes of volumes for a digest of how these differ from a restore point. */
-export interface DataComparison {
-  /** The `RestorePoint.Id`. */
-  readonly RestorePoint: string
-  /** The ids of the volumes. */
+/** The volumes of a digest, and how each is read. */
+export interface ComparedData {
+  /** The `RestorePoint.Id` that has the copies. */
+  readonly RestorePoint?: string
+  /** The ids of the volumes that are compared with their copies, by names and contents. */
   readonly Volumes: readonly string[]
+  /** The volumes, or their parts, that have no copy. Their names, sizes and times of modification count. */
+  readonly Listed?: readonly { readonly ID: string; readonly Parts?: readonly string[] }[]
+  /** When the former version had stopped, by the leader's wall clock. Only later changes are named. */
+  readonly StoppedAtMs?: number
+}
+
+/** A request to the homes of volumes for a digest of these. */
+export interface DataComparison extends ComparedData {
   /** The catalog's index at the request, so that no late report passes for a current one. */
   readonly Step: number
   /** No task of the service could write from the request on. */

@@ -552,6 +552,9 @@ export interface TransferRecord {
 /** The longest text of an error in a `RestorePointRecord`. */
 export const maxRestorePointErrorLength = 300
 
+/** Most files that a `RestorePointRecord` names as changed. */
+export const maxChangedFiles = 5
+
 /**
  * The value of the gossiped record `restore-point/<id>`: the node has done its part of a phase, or has
  * failed. The id of a `DataComparison` is that of its service.
@@ -569,8 +572,14 @@ export interface RestorePointRecord {
   readonly withoutRoom?: readonly string[]
   /** A step on which the node is working. `step` is then 0, which is no report. */
   readonly begunStep?: number
-  /** For a `DataComparison`: a digest of the differences, which is empty if there are none. */
+  /** The space that the first copies take. */
+  readonly bytes?: number
+  /** For a `DataComparison`: a digest of the differences from the copies, which is empty if there are none. */
   readonly digest?: string
+  /** The same for the data that has no copy. */
+  readonly listing?: string
+  /** Some of the files that have changed, each after the name of its volume. */
+  readonly changed?: readonly string[]
 }
 
 /**

@@ -39,7 +39,7 @@ export const awaitsReturn = ({ State }: Pick<ServiceDeploy, 'State'>): boolean =
 export const isBeingChecked = (deploy: Pick<ServiceDeploy, 'State'> | undefined): boolean =>
   deploy?.State === 'failing' || deploy?.State === 'returning'
 
-/** Whether a service's new tasks wait for the digest of its data. */
+/** Whether the digest of a service's data has yet to be taken. */
 export const lacksDigest = ({ State, Data, Digest }: ServiceDeploy): boolean =>
   State === 'updating' && Data !== undefined && Digest === undefined
 
@@ -65,6 +65,14 @@ const comparedServices = deployIndex(({ Deploy }) => Deploy?.Comparison && 'comp
 /** Lists the services whose data the homes are to compare with a restore point. */
 export const comparedMembersOf = (catalog: CatalogReader): DeployMember[] =>
   catalog.lookup(comparedServices, 'compared').map(serviceView).filter(isDeployMember)
+
+/** Returns what a later release needs to tell whether a service's data has changed since its former version stopped. */
+export const digestPartOf = ({
+  Data,
+  Digest,
+  Compared,
+}: ServiceDeploy): Pick<ServiceDeploy, 'Data' | 'Digest' | 'Compared'> =>
+  Data && Compared && typeof Digest === 'string' ? { Data, Digest, Compared } : {}
 
 /** Returns a service's part in its deploy after an automatic rollback, or nothing if that was no part of the deploy. */
 export function afterRollback(deploy: ServiceDeploy | undefined): Pick<Service, 'Deploy'> {

@@ -202,6 +202,10 @@ export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
 export const isUnstarted = ({ state }: TaskView): boolean =>
   compareTaskStates(state, 'starting') < 0
 
+/** Whether the program of a task that has ended may have done a part of its work. A failed start has no `Cause`. */
+export const mayHaveRun = (task: TaskView): boolean =>
+  task.body.Status.Cause !== undefined || runningAtMs(task) !== null
+
 /** Whether a task's container may run now. */
 export const mayRun = ({ desired, node, hasEnded }: TaskView): boolean =>
   node !== null && !hasEnded && desired !== 'ready'

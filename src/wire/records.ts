@@ -37,6 +37,7 @@ import {
   type AddressRecord,
   type ContainerRecord,
   type NodeRecord,
+  maxChangedFiles,
   type RestorePointRecord,
   type TaskRecord,
   type TransferRecord,
@@ -208,7 +209,10 @@ const restorePointRecord: z.ZodType<RestorePointRecord> = z.object({
   refused: boundedRecord(idText, line, maxCopiedVolumes).exactOptional(),
   withoutRoom: z.array(idText).max(maxCopiedVolumes).exactOptional(),
   begunStep: count.exactOptional(),
+  bytes: count.exactOptional(),
   digest: idText.or(z.literal('')).exactOptional(),
+  listing: idText.exactOptional(),
+  changed: z.array(line).max(maxChangedFiles).exactOptional(),
 })
 
 /** Decodes the value of a `restore-point/<id>` record. Returns null if it is invalid. */

@@ -89,6 +89,7 @@ export const showHistory: ApiHandler<'GET /mesh/releases/{}'> = async (context, 
       ...summaryOf(release, nowMs),
       Images: changedImagesOf(catalog, release),
       HasRestorePoint: !release.Rollback && pointOf(catalog, release)?.Phase === 'ready',
+      ...(release.HasLostRestorePoint && { HasLostRestorePoint: true }),
       ...(Obstacle !== undefined && { Obstacle }),
     }
   }

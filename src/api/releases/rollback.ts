@@ -206,7 +206,7 @@ function requirePoint(stack: string, point: RestorePoint | undefined): RestorePo
     `stack ${stack} has no restore point of that version`,
     point
       ? 'its data has already returned to it'
-      : 'a deploy makes one if it replaces a task or runs a job, and it stays for seven days',
+      : 'a deploy makes one if it replaces a task or runs a job, and it stays for seven days unless its room is needed; see `meshctl stack history`',
     '`meshctl volume restore` returns the data of a backup',
   )
 }

@@ -2,6 +2,7 @@
 import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
+import { isFailing } from '#manager/releases/failing-service.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { isRollback, serviceById, servicesInStack, type ServiceView } from '#model/service.ts'
@@ -10,6 +11,7 @@ import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
 import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import { describeOperation, findRefusing } from '#model/volumes/operations.ts'
 import {
+  hasVisitors,
   isActive,
   isBeingMade,
   isRollingBack,
@@ -63,7 +65,7 @@ interface BegunRestorePoint {
 /**
  * Gives a stack a restore point for a deploy.
  *
- * @param isOptional - The deploy goes on if it cannot be made.
+ * @param isOptional - The deploy goes on if it cannot be made. So it does while a site of the stack is failing.
  */
 export function beginForDeploy(
   context: BeginContext,
@@ -79,8 +81,15 @@ export function beginForDeploy(
     earlier && isBeingMade(earlier) ? earlier : planRestorePoint(context, stack, services)
   if (point === null) return { changes: [storeRestorePoint(catalog, stack, null) ?? []].flat() }
 
-  const { IsRequired: _earlier, ...optional } = { ...point, Stack: stack }
-  const begun = isOptional ? optional : { ...optional, IsRequired: true as const }
+  const hasOutage = services.some(
+    (it) => hasVisitors(catalog, it) && isFailing(context.view, it, context.nowMs),
+  )
+  const { IsRequired: _a, HasOutage: _b, ...rest } = point
+  const begun: RestorePoint = {
+    ...rest,
+    Stack: stack,
+    ...(hasOutage ? { HasOutage: true } : !isOptional && { IsRequired: true }),
+  }
   return { id: point.Id, changes: promoteRestorePoint(catalog, stack, begun) }
 }
 

@@ -33,12 +33,20 @@ import type { LocalEngine } from '../server/local-engine.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
 import { removalTimeoutMs, removeEngineVolume, removeSetAside } from './engine-volumes.ts'
 import { nameOfNode, onlyHome, selectVolumes } from './lookup.ts'
+import { removeRestorePoint } from './remove-restore-point.ts'
 
 /**
  * `DELETE /mesh/volumes/{reference}`: a volume, the copies of one node, or with `NAME@NODE/FOLDER` one that
- * was set aside. With `force`, the home may be down, and the newest copy may go.
+ * was set aside or a restore point. With `force`, the home may be down, and the newest copy may go.
  */
 export const removeVolume: ApiHandler<'DELETE /mesh/volumes/{}'> = async (context, request) => {
+  const [, owned, pointFolder] = /^(.+@[^/]+)\/(restore-point\/\w+)$/.exec(request.reference) ?? []
+  if (owned !== undefined && pointFolder !== undefined) {
+    return sendJson(request, 200, {
+      Warnings: await removeRestorePoint(context, owned, pointFolder),
+    })
+  }
+
   const view = await context.linearizableView()
   const [reference, folder] = splitFolder(request.reference)
   const selection = selectVolumes(view, reference)

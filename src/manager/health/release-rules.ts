@@ -1,6 +1,7 @@
 // The rules for releases. They show the stored state of each stack's newest release, and infer none.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
+import { listOf } from '#model/formats/words.ts'
 import {
   hasTurn,
   isGoingOn,
@@ -100,9 +101,10 @@ function adviseOn(catalog: CatalogReader, release: Release): string {
   if (State === 'went back' || target.kind !== 'found') return correction
 
   const code = `\`${rollbackCommand(Stack, { To })}\` returns the code`
-  const hasPoint = findRestorePointFor(catalog, target)?.Phase === 'ready'
-  const data = `\`${rollbackCommand(Stack, { To, HasData: true })}\` returns the data too, and sets later writes aside`
-  return [code, ...(hasPoint ? [data] : []), `or ${correction}`].join('; ')
+  const point = findRestorePointFor(catalog, target)
+  const volumes = point?.Phase === 'ready' ? point.Volumes.map(({ Name }) => Name) : []
+  const data = `\`${rollbackCommand(Stack, { To, HasData: true })}\` returns the data too, and takes out later writes to ${listOf(volumes)}`
+  return [code, ...(volumes.length > 0 ? [data] : []), `or ${correction}`].join('; ')
 }
 
 /**

@@ -3,7 +3,10 @@ import { quote } from '#mesh/base/mesh-error.ts'
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
 import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
-import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
+import {
+  checkDataRollbacks,
+  checkSparedRestorePoints,
+} from '#model/diagnosis/restore-point-rules.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -66,6 +69,7 @@ export const volumesCheck: DoctorCheck = {
       ...problems,
       ...checkTransfers(kept, nowMs),
       ...checkDataRollbacks(view.catalog),
+      ...checkSparedRestorePoints(view),
       ...crowded,
       ...unkept,
     ].map((finding) => ({

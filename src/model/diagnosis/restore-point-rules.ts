@@ -1,8 +1,19 @@
 // The doctor's findings about restore points.
 import { quote } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { quoteShellWord } from '../formats/shell-words.ts'
+import { humanBytes } from '../formats/units.ts'
+import { nodeById } from '../node.ts'
+import type { ClusterView } from '../observed.ts'
+import { findWayBack, isOnFullDisk } from '../releases/way-back.ts'
 import { serviceById } from '../service.ts'
-import { restorePointsOf, type RestorePointObstacle } from '../volumes/restore-point.ts'
+import {
+  restorePointFolder,
+  restorePointsByOwner,
+  restorePointsOf,
+  type RestorePoint,
+  type RestorePointObstacle,
+} from '../volumes/restore-point.ts'
 import type { Finding } from './report.ts'
 
 /** Words an obstacle, with a node's text as data. */
@@ -13,13 +24,15 @@ export const describeObstacle = ({ Reason, Err }: RestorePointObstacle): string 
 export const partialRollbackHint =
   'remove the cause, and repeat the rollback; or choose other data for that volume with `meshctl volume restore`'
 
+const subjectOf = (catalog: CatalogReader, owner: string, { Stack }: RestorePoint): string =>
+  Stack ? `stack ${Stack}` : `service ${serviceById(catalog, owner)?.name ?? owner}`
+
 /** Reports each rollback with data that cannot go on, or has failed halfway. */
 export function checkDataRollbacks(catalog: CatalogReader): Finding[] {
-  return restorePointsOf(catalog).flatMap(([owner, { Stack, Phase, Obstacle }]): Finding[] => {
+  return restorePointsOf(catalog).flatMap(([owner, point]): Finding[] => {
+    const { Phase, Obstacle } = point
     if ((Phase !== 'installing' && Phase !== 'failed') || Obstacle === undefined) return []
-    const subject = Stack
-      ? `stack ${Stack}`
-      : `service ${serviceById(catalog, owner)?.name ?? owner}`
+    const subject = subjectOf(catalog, owner, point)
     if (Phase === 'failed') {
       const what = `the rollback of ${subject} has restored only a part of its data, because ${describeObstacle(Obstacle)}`
       return [{ severity: 'error', nodes: [], what, hint: partialRollbackHint }]
@@ -32,5 +45,24 @@ export function checkDataRollbacks(catalog: CatalogReader): Finding[] {
         hint: 'the rollback continues once that is repaired; for data that is lost, choose another copy with `meshctl volume restore`',
       },
     ]
+  })
+}
+
+/** Reports each restore point that a full disk spares. */
+export function checkSparedRestorePoints({ catalog, observed }: ClusterView): Finding[] {
+  return [...restorePointsByOwner(catalog)].flatMap(([owner, entries]): Finding[] => {
+    if (!entries.some(([, it]) => isOnFullDisk(observed, it))) return []
+    const { point } = findWayBack(catalog, owner) ?? {}
+    const [volume] = point?.Volumes ?? []
+    if (point?.Phase !== 'ready' || volume === undefined || !isOnFullDisk(observed, point)) {
+      return []
+    }
+
+    const size = point.SizeBytes === undefined ? '' : ` of ${humanBytes(point.SizeBytes)}`
+    const what = `${subjectOf(catalog, owner, point)} keeps a restore point${size} on a full disk, because a rollback with --data needs it`
+    const home = nodeById(catalog, volume.Home)?.name ?? volume.Home
+    const copy = quoteShellWord(`${volume.Name}@${home}/${restorePointFolder(point)}`)
+    const hint = `if you will not go back, \`meshctl volume rm ${copy}\` deletes it`
+    return [{ severity: 'warning', nodes: [], what, hint }]
   })
 }

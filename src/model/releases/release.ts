@@ -93,6 +93,8 @@ export interface Release {
   readonly Digest?: string
   /** The `RestorePoint.Id` that a deploy has made, or to which a rollback returns. */
   readonly RestorePoint?: string
+  /** The restore point that it has made was removed, because a disk needed the room. */
+  readonly HasLostRestorePoint?: true
   /** The versions of secrets and configs that become current when it has succeeded. */
   readonly Staged?: readonly { readonly Kind: DataKind; readonly ID: string }[]
   /** It has succeeded, and has yet to remove services or to hand out its versions of secrets. */

@@ -105,15 +105,6 @@ function wasMadeUnder(
   return [...saved.values()].every(({ Labels }) => isStopped(Labels))
 }
 
-/** Returns the restore point that a plain `stack rollback --data` would take. */
-export function chooseStackRestorePoint(
-  catalog: CatalogReader,
-  stack: string,
-): RestorePoint | undefined {
-  const target = findRollbackTarget(catalog, stack, { HasData: true })
-  return target.kind === 'found' ? findRestorePointFor(catalog, target) : undefined
-}
-
 const idsOf = ({ Services }: Release, set: SetName): string =>
   Services.flatMap((entry) => entry[set] ?? [])
     .sort()

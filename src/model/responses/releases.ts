@@ -52,7 +52,7 @@ export interface ReleaseSummary extends Pick<
 }
 
 /** A row of a stack's history. */
-export interface ReleaseRecord extends ReleaseSummary {
+export interface ReleaseRecord extends ReleaseSummary, Pick<Release, 'HasLostRestorePoint'> {
   /** The images that differ from those before it, each with the name of its service. */
   readonly Images: readonly { readonly Service: string; readonly Image: string }[]
   /** Whether the restore point that it has made still exists. */

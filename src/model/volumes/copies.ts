@@ -18,7 +18,7 @@ import { claimsTo, type VolumeClaim } from './claims.ts'
 import { dataFolder, isExpiring, setAsideAtMs } from './folders.ts'
 import { isKeptFolder } from './kept-folders.ts'
 import { classifyTaskMounts } from './mounts.ts'
-import { restorePointsOf, type RestorePoint } from './restore-point.ts'
+import { restorePointFolder, restorePointsOf, type RestorePoint } from './restore-point.ts'
 import { servicesOfVolume } from './users.ts'
 import { findDataFault, volumeById, volumesNamed, type VolumeView } from './volume.ts'
 
@@ -272,7 +272,7 @@ function restorePointCopies(view: ClusterView, { id, name, home }: VolumeView): 
   return restorePointsOf(view.catalog).flatMap(([, point]) => {
     if (point.Phase !== 'ready' || homesIn(point).get(id) !== home) return []
 
-    const Folder = `restore-point/${point.Id}`
+    const Folder = restorePointFolder(point)
     return {
       ID: `${node.name}/${Folder}`,
       Kind: 'restore-point',

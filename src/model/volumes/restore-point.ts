@@ -53,14 +53,20 @@ const rollbackPhases = [
   'starting',
 ] as const
 
+/** One of `makingPhases`. */
+export type MakingPhase = (typeof makingPhases)[number]
+
+/** One of `rollbackPhases`. */
+export type RollbackPhase = (typeof rollbackPhases)[number]
+
 /**
  * Where a restore point is. It rests in `ready`, in `restored`, or without a copy: in `skipped` if the deploy
  * went on, and in `aborted` if the deploy was taken back before its code ran. It is `failed` if a home could
  * not finish a rollback.
  */
 export type RestorePointPhase =
-  | (typeof makingPhases)[number]
-  | (typeof rollbackPhases)[number]
+  | MakingPhase
+  | RollbackPhase
   | 'ready'
   | 'skipped'
   | 'aborted'
@@ -112,6 +118,8 @@ export interface RestorePoint {
   readonly Owner?: string
   /** Its deploy does not go on without it. */
   readonly IsRequired?: true
+  /** A site of its stack was failing when it began, so its deploy waits only briefly for it. */
+  readonly HasOutage?: true
   /** The catalog's index when it was begun. A spec with a higher version is later than the data. */
   readonly Index: number
   /** By service id: the spec at that time. Workers do not get them. */
@@ -127,6 +135,8 @@ export interface RestorePoint {
   readonly HeldAtMs?: number
   /** When the copies were finished. */
   readonly FinishedAtMs?: number
+  /** The space that its first copies took. Restore points share their unchanged files. */
+  readonly SizeBytes?: number
   readonly Rollback?: DataRollback
   /** Why it was skipped or aborted, why the last rollback was given up, or what keeps this one from ending. */
   readonly Obstacle?: RestorePointObstacle
@@ -150,13 +160,16 @@ export const maxCopiedVolumes = 500
 /** The largest volume of which a restore point is made. */
 export const maxCopiedBytes: number = 10 * 1024 ** 3
 
+/** A restore point in one of some phases. */
+type RestorePointIn<Phase> = RestorePoint & { readonly Phase: Phase }
+
 /** Whether the copies are still being made. */
-export const isBeingMade = ({ Phase }: RestorePoint): boolean =>
-  makingPhases.some((it) => it === Phase)
+export const isBeingMade = (point: RestorePoint): point is RestorePointIn<MakingPhase> =>
+  makingPhases.some((it) => it === point.Phase)
 
 /** Whether a rollback to the restore point is in progress. */
-export const isRollingBack = ({ Phase }: RestorePoint): boolean =>
-  rollbackPhases.some((it) => it === Phase)
+export const isRollingBack = (point: RestorePoint): point is RestorePointIn<RollbackPhase> =>
+  rollbackPhases.some((it) => it === point.Phase)
 
 /** Whether the leader follows the owner's tasks. */
 export const isActive = (point: RestorePoint): boolean => isBeingMade(point) || isRollingBack(point)
@@ -255,6 +268,9 @@ export function isInPlace(
   const volume = volumes.get(ID)
   return volume?.home === Home && volume.epoch === Epoch
 }
+
+/** Returns the name under which a volume lists its copy in a restore point. */
+export const restorePointFolder = ({ Id }: RestorePoint): string => `restore-point/${Id}`
 
 /** Lists the homes of a restore point's volumes. */
 export const homesOf = ({ Volumes }: RestorePoint): NodeId[] => [

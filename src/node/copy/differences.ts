@@ -1,9 +1,10 @@
-// Digests how a tree differs from a copy of it, in names and contents. Times, owners and modes do not count.
+// Digests a tree: how it differs from a copy of it in names and contents, or without a copy its listing. Owners and
+// modes do not count.
 import { hash, randomUUID } from 'node:crypto'
 import { mkdtempDisposable, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { temporaryPrefix } from '#platform/runtime/temporary-folders.ts'
-import { pruningTests, type TreeParts } from './exclusions.ts'
+import { literalPattern, pruningTests, type TreeParts } from './exclusions.ts'
 import { copyFault, listing, runCopyProgram } from './programs.ts'
 
 /** A folder or a file, and its copy. */
@@ -22,25 +23,57 @@ interface ListedEntry {
   readonly ctimeMs: number
 }
 
+/** The state of a tree. Equal digests of two times mean that it has not changed in between. */
+export interface TreeDigest {
+  readonly digest: string
+  /** The paths of a few entries that have changed since a given time, with one character for each byte. */
+  readonly changed: readonly string[]
+}
+
+/** What a digest names as changed. */
+export interface ChangeQuery {
+  readonly sinceMs: number
+  readonly maxCount: number
+}
+
+/** A digest that does not depend on the order of its parts. It is empty without any. */
+class UnorderedDigest {
+  #sum = 0n
+
+  add(part: string): void {
+    this.#sum ^= hash('sha256', part, 'buffer').readBigUInt64BE()
+  }
+
+  get text(): string {
+    return this.#sum === 0n ? '' : this.#sum.toString(36)
+  }
+}
+
 /** Most entries of a tree that are compared. The daemon holds a list of each tree. */
 const maxEntries = 1_000_000
 
 /**
- * Returns a digest of all differences, which is empty if there are none. So equal digests of two times mean
- * that the tree has not changed in between. It reads only the files that may have changed.
+ * Digests all differences of a tree from its copy. It reads only the files that may have changed.
  *
  * @throws MeshError `volume/copy-failed`, or the reason of `signal`.
  */
-export async function digestDifferences(tree: CopiedTree, signal: AbortSignal): Promise<string> {
+export async function digestDifferences(
+  tree: CopiedTree,
+  query: ChangeQuery,
+  signal: AbortSignal,
+): Promise<TreeDigest> {
   const [live, copied] = await Promise.all([
     listTree(tree.live, tree.excluded, signal),
     listTree(tree.copy, tree.excluded, signal),
   ])
 
-  // The sum does not depend on the order of a listing.
-  let sum = 0n
-  const add = (difference: string): void => {
-    sum ^= hash('sha256', difference, 'buffer').readBigUInt64BE()
+  const sum = new UnorderedDigest()
+  const changed: string[] = []
+  const add = (path: string, state: string | null): void => {
+    sum.add(state === null ? path : `${path}\0${state}`)
+    const folder = dirname(path) === '.' ? '' : dirname(path)
+    const { ctimeMs = 0 } = live.get(path) ?? live.get(folder) ?? {}
+    if (ctimeMs >= query.sinceMs && changed.length < query.maxCount) changed.push(path)
   }
 
   const otherFiles: string[] = []
@@ -50,12 +83,12 @@ export async function digestDifferences(tree: CopiedTree, signal: AbortSignal): 
     const isFile = shape.startsWith('f')
     if (former?.shape !== shape) {
       if (isFile) otherFiles.push(path)
-      else add(`${path}\0${shape}`)
+      else add(path, shape)
     } else if (isFile && (ctimeMs >= tree.sinceMs || mtime !== former.mtime)) {
       touchedFiles.push(path)
     }
   }
-  for (const path of copied.keys()) if (!live.has(path)) add(path)
+  for (const path of copied.keys()) if (!live.has(path)) add(path, null)
 
   const files = [...otherFiles, ...touchedFiles]
   const [contents, formerContents] = await Promise.all([
@@ -65,9 +98,39 @@ export async function digestDifferences(tree: CopiedTree, signal: AbortSignal): 
   for (const path of files) {
     // A file that could not be read equals nothing.
     const content = contents.get(path) ?? randomUUID()
-    if (content !== formerContents.get(path)) add(`${path}\0${content}`)
+    if (content !== formerContents.get(path)) add(path, content)
   }
-  return sum === 0n ? '' : sum.toString(36)
+  return { digest: sum.text, changed }
+}
+
+/**
+ * Digests the names in a tree, and the sizes and times of modification of its files. It throws as `digestDifferences`.
+ *
+ * @param parts - Only these count, if there are any.
+ */
+export async function digestListing(
+  { root, parts }: { readonly root: string; readonly parts: TreeParts },
+  { sinceMs, maxCount }: ChangeQuery,
+  signal: AbortSignal,
+): Promise<TreeDigest> {
+  const patterns = parts.map((part) => literalPattern(join(root, part)))
+  const alternatives = patterns.flatMap((it) => ['-o', '-path', it, '-o', '-path', `${it}/*`])
+  const tests = parts.length > 0 ? ['(', ...alternatives.slice(1), ')'] : []
+
+  const sum = new UnorderedDigest()
+  const files: string[] = []
+  const folders: string[] = []
+  await visitTree(root, tests, signal, (path, { shape, mtime, ctimeMs }) => {
+    const isFile = shape.startsWith('f')
+    sum.add(`${path}\0${shape}\0${isFile ? mtime : ''}`)
+
+    const changed = isFile ? files : folders
+    const isLater = Math.min(Number(mtime) * 1000, ctimeMs) >= sinceMs
+    if (isLater && changed.length < maxCount) changed.push(path)
+  })
+
+  // Only its folder tells of a file that has gone.
+  return { digest: sum.text, changed: files.length > 0 ? files : folders }
 }
 
 /** Whether a file or a folder of a tree was written after a time. It throws as `digestDifferences`. */
@@ -98,25 +161,34 @@ async function listTree(
 ): Promise<Map<string, ListedEntry>> {
   const entries = new Map<string, ListedEntry>()
   const refused = new AbortController()
+  const tests = pruningTests(root, excluded)
+  await visitTree(root, tests, AbortSignal.any([signal, refused.signal]), (path, entry) => {
+    entries.set(path, entry)
+    if (entries.size > maxEntries) refused.abort(copyFault(`it has over ${maxEntries} files`))
+  })
+  return entries
+}
+
+/** Visits the folders, files and links of a tree that pass these tests of find. */
+async function visitTree(
+  root: string,
+  tests: readonly string[],
+  signal: AbortSignal,
+  visit: (path: string, entry: ListedEntry) => void,
+): Promise<void> {
   let fields: string[] = []
   const onOutput = splitFields((field) => {
     if (fields.push(field) < 3) return
     const [facts = '', target, path = ''] = fields
     const [type, size, mtime = '', ctime] = facts.split(' ')
     const shape = `${type}${type === 'f' ? size : target}`
-    entries.set(path, { shape, mtime, ctimeMs: Number(ctime) * 1000 })
+    visit(path, { shape, mtime, ctimeMs: Number(ctime) * 1000 })
     fields = []
-    if (entries.size > maxEntries) refused.abort(copyFault(`it has over ${maxEntries} files`))
   })
 
   const format = String.raw`%y %s %T@ %C@\0%l\0%P\0`
-  const tests = [...pruningTests(root, excluded), '-type', 'd,f,l']
-  await runCopyProgram('find', ['-H', root, '-ignore_readdir_race', ...tests, '-printf', format], {
-    job: listing(root),
-    signal: AbortSignal.any([signal, refused.signal]),
-    onOutput,
-  })
-  return entries
+  const args = ['-H', root, '-ignore_readdir_race', ...tests, '-type', 'd,f,l', '-printf', format]
+  await runCopyProgram('find', args, { job: listing(root), signal, onOutput })
 }
 
 /** Hashes files by their paths below `root`. A file that cannot be read is left out. */

@@ -105,6 +105,7 @@ export async function findStaleCopies<Copy extends FolderCopy>(
 
     // After the limit, the other places are scanned again.
     const ended = limit.signal.aborted ? all.filter(({ scan }) => scan.bytes > maxBytes) : all
+    for (const { copy, scan } of ended) copy.scannedBytes = scan.bytes
     stale.push(...ended.filter((it) => it.hasJournals || !isUnchanged(it.scan, it.trusted)))
     rest = all.filter((it) => !ended.includes(it)).map(({ copy }) => copy)
   }

@@ -33,6 +33,8 @@ export class FolderCopy {
   readonly place: Place
   /** Null while nothing of the copy is right. */
   baseline: PlaceBaseline | null = null
+  /** The space that the place took at its last scan. */
+  scannedBytes = 0
   /** Whether the copy must outlast a power cut. */
   readonly isDurable: boolean = false
   /** The folder that has the copy. */

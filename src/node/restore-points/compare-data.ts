@@ -1,40 +1,80 @@
-// Tells whether the data of a stopped service differs from its copies in a restore point.
+// Digests the data of a stopped service: how it differs from its copies in a restore point, or else its listing.
 import { hash } from 'node:crypto'
-import type { CopiedVolume } from '#model/volumes/restore-point.ts'
+import { join } from 'node:path'
+import type { ComparedData } from '#model/docker.ts'
+import { maxChangedFiles, type RestorePointRecord } from '#model/observed.ts'
 import { TreeScan } from '../copy/changed-files.ts'
-import { digestDifferences, wasWrittenAfter } from '../copy/differences.ts'
+import {
+  digestDifferences,
+  digestListing,
+  wasWrittenAfter,
+  type ChangeQuery,
+  type TreeDigest,
+} from '../copy/differences.ts'
 import { copyFault } from '../copy/programs.ts'
 import { walkTrees } from '../copy/tree-walk.ts'
 import { forAll, isUnchanged } from '../data/consistent-copy.ts'
 import { findSavedCopy, readBaseline } from '../data/saved-copies.ts'
 import { fileInCopy } from '../data/kept-folders.ts'
 import { readOrigin } from '../volumes/volume-origin.ts'
-import { openCopiedVolume, type StepContext } from './step-context.ts'
+import { openCopiedVolume, type NamedVolume, type StepContext } from './step-context.ts'
 
-/**
- * Returns a digest of how volumes differ from their copies, which is empty if none does.
- *
- * @param id - That of the restore point.
- * @throws MeshError `volume/copy-failed`.
- */
+/** This node's part of a `DataComparison`. */
+export interface OwnComparison extends Pick<ComparedData, 'RestorePoint' | 'StoppedAtMs'> {
+  readonly copied: readonly NamedVolume[]
+  readonly listed: readonly (NamedVolume & { readonly Parts?: readonly string[] })[]
+}
+
+/** Longest path of a changed file that is reported. */
+const maxPathLength = 200
+
+const unchanged: TreeDigest = { digest: '', changed: [] }
+
+const joinDigests = (digests: string[]): string =>
+  hash('sha256', digests.sort().join()).slice(0, 20)
+
+/** @throws MeshError `volume/copy-failed`. */
 export async function compareData(
-  id: string,
-  volumes: readonly CopiedVolume[],
+  { RestorePoint = '', StoppedAtMs = Infinity, copied, listed }: OwnComparison,
   context: StepContext,
-): Promise<string> {
-  const digests: string[] = []
-  await forAll(volumes, async (volume) => {
-    const digest = await digestChanges(id, volume, context)
-    if (digest !== '') digests.push(`${volume.ID} ${digest}`)
+): Promise<Pick<RestorePointRecord, 'digest' | 'listing' | 'changed'>> {
+  const query = { sinceMs: StoppedAtMs, maxCount: maxChangedFiles }
+  const changed: string[] = []
+  const digestAll = async <Volume extends NamedVolume>(
+    volumes: readonly Volume[],
+    digestOf: (volume: Volume) => Promise<TreeDigest>,
+  ): Promise<string[]> => {
+    const digests: string[] = []
+    await forAll(volumes, async (volume) => {
+      const found = await digestOf(volume)
+      if (found.digest !== '') digests.push(`${volume.ID} ${found.digest}`)
+      const paths = found.changed.map((path) => Buffer.from(path, 'latin1').toString())
+      changed.push(...paths.map((path) => join(volume.Name, path).slice(-maxPathLength)))
+    })
+    return digests
+  }
+
+  const differences = await digestAll(copied, (it) =>
+    digestChanges(RestorePoint, it, query, context),
+  )
+  const listings = await digestAll(listed, async ({ Parts: parts = [], ...volume }) => {
+    const { path: root, isOwnDevice } = await openCopiedVolume(volume, context)
+    if (isOwnDevice) throw copyFault(`volume ${volume.Name} is a device of its own`)
+    return digestListing({ root, parts }, query, context.signal)
   })
-  return digests.length === 0 ? '' : hash('sha256', digests.sort().join()).slice(0, 20)
+  return {
+    digest: differences.length === 0 ? '' : joinDigests(differences),
+    ...(listed.length > 0 && { listing: joinDigests(listings) }),
+    changed: changed.sort().slice(0, maxChangedFiles),
+  }
 }
 
 async function digestChanges(
   id: string,
-  volume: CopiedVolume,
+  volume: NamedVolume,
+  query: ChangeQuery,
   context: StepContext,
-): Promise<string> {
+): Promise<TreeDigest> {
   const { clock, signal } = context
   const { kind, paths, path: live, realPath, excluded } = await openCopiedVolume(volume, context)
   const saved = await findSavedCopy(paths, id)
@@ -45,14 +85,14 @@ async function digestChanges(
   if (kind !== 'file' && baseline.digest !== undefined) {
     const scan = new TreeScan({ root: realPath, excluded }, null)
     await walkTrees([scan], { signal, isLive: true }, (entry) => scan.add(entry))
-    if (isUnchanged(scan, baseline)) return ''
+    if (isUnchanged(scan, baseline)) return unchanged
   }
 
   // meshd's own exchange of an image's files is no change, because the former image gets its files back.
   const { filledAtMs = -Infinity } = (await readOrigin(live)) ?? {}
   const isRefilled = filledAtMs > ((await readOrigin(saved.data))?.filledAtMs ?? -Infinity)
-  if (isRefilled && !(await wasWrittenAfter(live, filledAtMs, signal))) return ''
+  if (isRefilled && !(await wasWrittenAfter(live, filledAtMs, signal))) return unchanged
 
   const copy = kind === 'file' ? fileInCopy(saved.data, live) : saved.data
-  return digestDifferences({ live, copy, sinceMs: baseline.sinceMs, excluded }, signal)
+  return digestDifferences({ live, copy, sinceMs: baseline.sinceMs, excluded }, query, signal)
 }

@@ -2,6 +2,7 @@
 import { sleep } from '#mesh/base/clock.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { toNodeError } from '#model/node-errors.ts'
+import type { RestorePointRecord } from '#model/observed.ts'
 import { dataRemedies } from '#model/remedies.ts'
 import { homesOf, maxCopiedBytes } from '#model/volumes/restore-point.ts'
 import type { CopiedVolume, RestorePoint } from '#model/volumes/restore-point.ts'
@@ -43,15 +44,16 @@ function openCopy(place: Place, { Id }: RestorePoint, context: StepContext): Pro
 /**
  * Copies the volumes while their tasks run, and keeps the last changes few until the phase ends.
  *
- * @param onCopied - Gets, by volume id, the lasting reasons for which volumes cannot be copied; and the ids of
- *   those that only lack room.
+ * @param onCopied - Gets the result of the first copies.
  * @throws For any other failure. It is one of the whole restore point.
  */
 export async function copyWhileRunning(
   point: RestorePoint,
   volumes: readonly CopiedVolume[],
   context: MakingContext,
-  onCopied: (refused: Record<string, string>, withoutRoom: string[]) => void,
+  onCopied: (
+    result: Required<Pick<RestorePointRecord, 'refused' | 'withoutRoom' | 'bytes'>>,
+  ) => void,
 ): Promise<void> {
   const { engine, clock, signal } = context
   const refused: Record<string, string> = {}
@@ -98,9 +100,10 @@ export async function copyWhileRunning(
     stale.filter(({ copy }) => fits(copy)),
     context,
   )
-  onCopied(refused, withoutRoom)
-
   const copies = [...ids.keys()].filter(fits)
+  const bytes = Math.ceil(copies.reduce((sum, copy) => sum + copy.scannedBytes, 0))
+  onCopied({ refused, withoutRoom, bytes })
+
   for (
     await sleep(clock, refreshMs, signal);
     !signal.aborted;

@@ -33,7 +33,7 @@ import {
   installRollback,
   prepareRollback,
 } from './roll-back.ts'
-import { retainedIdsOf, type StepContext } from './step-context.ts'
+import { retainedIdsOf, type NamedVolume, type StepContext } from './step-context.ts'
 
 /** What the runner needs of the daemon. */
 export interface RestorePointRunnerDeps
@@ -52,7 +52,10 @@ interface Request {
   /** The id of a restore point, or of the service whose data is compared. */
   readonly id: string
   readonly step: number
-  readonly volumes: readonly CopiedVolume[]
+  /** The volumes whose copies it uses. */
+  readonly volumes: readonly NamedVolume[]
+  /** Further volumes that it reads. It waits for no other step on those. */
+  readonly uncopied?: readonly NamedVolume[]
   /** Null if this node has nothing to do. */
   readonly perform: Step | null
   readonly isReplacement?: boolean
@@ -137,11 +140,11 @@ export class RestorePointRunner implements AsyncDisposable {
     })
     const steps: Partial<Record<RestorePointPhase, Step>> = {
       copying: (context, report) =>
-        copyWhileRunning(point, volumes, making(context), (reasons, withoutRoom) => {
+        copyWhileRunning(point, volumes, making(context), ({ refused: reasons, ...copies }) => {
           const refused = Object.entries(reasons).map(
             ([key, text]) => [key, shorten(text)] as const,
           )
-          report({ refused: Object.fromEntries(refused), withoutRoom })
+          report({ refused: Object.fromEntries(refused), ...copies })
         }),
       finishing: async (context, report) => {
         this.#deps.node.publish(`restore-point/${id}`, { step: 0, begunStep: step })
@@ -164,19 +167,30 @@ export class RestorePointRunner implements AsyncDisposable {
 
   /** Lists the comparisons that concern this node's volumes. */
   #comparisonsWith(points: readonly RestorePoint[]): Request[] {
-    return comparedMembersOf(this.#deps.catalog()).flatMap(({ id, body }): Request[] => {
-      const { Comparison } = body.Deploy
-      const point = points.find(({ Id }) => Id === Comparison?.RestorePoint)
-      if (Comparison === undefined || point === undefined) return []
+    const { catalog, self } = this.#deps
+    return comparedMembersOf(catalog()).flatMap(({ id, body: { Deploy } }): Request[] => {
+      if (Deploy.Comparison === undefined) return []
+      const { Volumes, Listed = [], Step: step, ...rest } = Deploy.Comparison
+      const atHome = (ID: string) => {
+        const volume = volumeById(catalog(), ID)
+        return volume?.home === self ? [{ ID, Name: volume.name }] : []
+      }
 
-      const volumes = this.#ownVolumesOf(point).filter(({ ID }) => Comparison.Volumes.includes(ID))
+      // A volume whose restore point has gone fails the comparison.
+      const point = points.find(({ Id }) => Id === rest.RestorePoint)
+      const copied = Volumes.flatMap(atHome).map(
+        (it) => point?.Volumes.find(({ ID }) => ID === it.ID) ?? it,
+      )
+      const listed = Listed.flatMap((part) => atHome(part.ID).map((it) => ({ ...it, ...part })))
+      if (copied.length + listed.length === 0) return []
+
       const perform: Step = async (context, report) =>
-        report({ digest: await compareData(point.Id, volumes, context) })
-      return volumes.length === 0 ? [] : [{ id, step: Comparison.Step, volumes, perform }]
+        report(await compareData({ ...rest, copied, listed }, context))
+      return [{ id, step, volumes: copied, uncopied: listed, perform }]
     })
   }
 
-  #begin({ id, step, volumes, perform, isReplacement }: Request): void {
+  #begin({ id, step, volumes, uncopied = [], perform, isReplacement }: Request): void {
     const { node, access, log } = this.#deps
     const abort = new AbortController()
     this.#work.set(id, { step, abort })
@@ -191,7 +205,9 @@ export class RestorePointRunner implements AsyncDisposable {
     const run = async (): Promise<void> => {
       await waitForEngine({ ...this.#deps, signal: abort.signal })
       // A rollback is admitted for each attempt, so that an operator's restore can come in between.
-      using admission = isReplacement ? null : await access.read(names)
+      using admission = isReplacement
+        ? null
+        : await access.read([...names, ...uncopied.map(({ Name }) => Name)])
       const signal = AbortSignal.any([abort.signal, admission?.signal ?? abort.signal])
       signal.throwIfAborted()
       await perform({ ...this.#deps, signal }, report)

@@ -19,6 +19,9 @@ export interface StepContext {
   readonly signal: AbortSignal
 }
 
+/** What is needed to find the data of a volume. */
+export type NamedVolume = Pick<CopiedVolume, 'ID' | 'Name' | 'ExcludedParts'>
+
 /** The phases in which a restore point has no copies. */
 const endedPhases: readonly RestorePointPhase[] = ['skipped', 'aborted', 'restored']
 
@@ -37,7 +40,7 @@ export const retainedIdsOf = (catalog: CatalogReader): Set<string> =>
  *   folder of a later stack.
  */
 export function openCopiedVolume(
-  { ID, Name, ExcludedParts = [] }: CopiedVolume,
+  { ID, Name, ExcludedParts = [] }: NamedVolume,
   { engine, catalog }: StepContext,
   replacement?: { readonly setAsideAs?: string },
 ): Promise<Place> {

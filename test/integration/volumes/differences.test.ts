@@ -3,10 +3,11 @@ import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { digestDifferences } from '#node/copy/differences.ts'
+import { digestDifferences, digestListing } from '#node/copy/differences.ts'
 import { shellIn } from '#test/support/volumes/file-tree.ts'
 
 const { signal } = new AbortController()
+const query = { sinceMs: 0, maxCount: 5 }
 const tree = String.raw`mkdir -p a/b cache; echo one >a/rows; echo two >a/b/rows; ln -s rows a/link; echo x >"$(printf 'caf\351\n')"`
 
 /** Copies a tree, and returns the digest after each of some commands. */
@@ -20,7 +21,7 @@ async function digestsAfter(...commands: string[]): Promise<string[]> {
   const digests = []
   for (const command of commands) {
     shellIn(live, command)
-    digests.push(await digestDifferences(copied, signal))
+    digests.push((await digestDifferences(copied, query, signal)).digest)
   }
   return digests
 }
@@ -57,7 +58,51 @@ test('a single file is compared too', async () => {
     excluded: [],
   }
   shellIn(root.path, 'echo good >app.db; cp -a app.db copy.db')
-  assert.equal(await digestDifferences(file, signal), '')
+  assert.equal((await digestDifferences(file, query, signal)).digest, '')
   shellIn(root.path, 'echo evil >app.db')
-  assert.notEqual(await digestDifferences(file, signal), '')
+  assert.notEqual((await digestDifferences(file, query, signal)).digest, '')
+})
+
+test('only the files that have changed since a time are named, and at most five', async () => {
+  await using root = await mkdtempDisposable(join(tmpdir(), 'differences-'))
+  const [live, copy] = [join(root.path, 'live'), join(root.path, 'copy')]
+  shellIn(
+    root.path,
+    `mkdir live; (cd live; ${tree}); cp -a live copy; echo old >live/a/b/early; sleep 0.1`,
+  )
+  const since = { sinceMs: Date.now() - 50, maxCount: 5 }
+  const changedAfter = async (command: string) => {
+    shellIn(live, command)
+    const copied = { live, copy, sinceMs: 0, excluded: [] }
+    return (await digestDifferences(copied, since, signal)).changed.toSorted()
+  }
+
+  assert.deepEqual(await changedAfter('echo new >a/rows; rm a/link'), ['a/link', 'a/rows'])
+  assert.equal((await changedAfter('touch 1 2 3 4 5 6')).length, 5)
+})
+
+test('without a copy, names, sizes and times of modification count, and only in the parts that are asked for', async () => {
+  await using root = await mkdtempDisposable(join(tmpdir(), 'differences-'))
+  shellIn(root.path, `${tree}; echo small >cache/1; sleep 0.1`)
+  const since = { sinceMs: Date.now() - 50, maxCount: 5 }
+  const listAfter = (command: string, parts = ['cache', 'missing']) => {
+    shellIn(root.path, command)
+    return digestListing({ root: root.path, parts }, since, signal)
+  }
+
+  const first = await listAfter('true')
+  const harmless = 'chown -R 1 .; touch cache/lock; rm cache/lock; echo other >a/rows'
+  assert.equal((await listAfter(harmless)).digest, first.digest)
+
+  const digests = [first.digest]
+  for (const change of [
+    'touch -r cache/1 a/time; echo larger >cache/1; touch -r a/time cache/1',
+    'touch cache/1',
+    'mv cache/1 cache/2',
+    'mkdir missing',
+  ]) {
+    digests.push((await listAfter(change)).digest)
+  }
+  assert.equal(new Set(digests).size, 5)
+  assert.deepEqual((await listAfter('true', [])).changed.toSorted(), ['a/rows', 'cache/2'])
 })

@@ -245,7 +245,7 @@ secrets:
 
       let last = 'v2'
       for (const tag of ['v3', 'v4', 'v5', 'wrong', 'crashes']) {
-        const { code, output, visits } = await site.release(fileOf(tag))
+        const { code, output, visits } = await site.release(fileOf(tag, onUploads))
         assert.equal(code, tag === 'crashes' ? 7 : 0, output)
         await assertWhole(t, visits, output, code === 0 ? [last, tag] : [last])
         if (code === 0) last = tag

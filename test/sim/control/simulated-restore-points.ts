@@ -8,6 +8,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
 import { homesOf, restorePointsOf } from '#model/volumes/restore-point.ts'
+import { volumeById } from '#model/volumes/volume.ts'
 
 interface SimulatedRestorePointsDeps {
   readonly id: NodeId
@@ -41,7 +42,10 @@ export function performRestorePoints(deps: SimulatedRestorePointsDeps): void {
 
     for (const [key, { step, isComparison }] of requests) {
       if (answered.has(key) || random.below(3) > 0) continue
-      const comparison = { digest: random.below(5) === 0 ? `changed at ${step}` : '' }
+      const comparison = {
+        digest: random.below(5) === 0 ? `changed at ${step}` : '',
+        listing: 'list',
+      }
       const copy = random.below(20) === 0 ? { error: 'input/output error' } : {}
       answered.set(key, step)
       publish(`restore-point/${key}`, { step, ...(isComparison ? comparison : copy) })
@@ -61,8 +65,11 @@ function requestsOf(catalog: CatalogReader, home: NodeId): Map<string, Request> 
     }
   }
   for (const { id, body } of comparedMembersOf(catalog)) {
-    const { RestorePoint, Step: step = 0 } = body.Deploy.Comparison ?? {}
-    if (points.some(({ Id }) => Id === RestorePoint)) requests.set(id, { step, isComparison: true })
+    const { Volumes = [], Listed = [], Step: step = 0 } = body.Deploy.Comparison ?? {}
+    const ids = [...Volumes, ...Listed.map(({ ID }) => ID)]
+    if (ids.some((it) => volumeById(catalog, it)?.home === home)) {
+      requests.set(id, { step, isComparison: true })
+    }
   }
   return requests
 }

@@ -1,13 +1,13 @@
 // Ends a deploy that has failed: says how its data can return too, or lets a person decide about changed data.
+import { listOf } from '#model/formats/words.ts'
 import { rollbackCommand } from '#model/releases/rollback-target.ts'
-import type { ApiService } from '#model/responses/objects.ts'
 import type { ReleaseProgress, ServiceProgressReport } from '#model/responses/releases.ts'
+import type { RestorePointReport } from '#model/responses/restore-points.ts'
 import {
   describeReturnedData,
   isComplete,
   readStackRestorePoint,
 } from '../../api-client/restore-point.ts'
-import { hasRouteLabels } from '../output/service-urls.ts'
 import { CommandError, exitCodes } from '../session/command-error.ts'
 import type { Session } from '../session/session.ts'
 
@@ -38,17 +38,17 @@ interface PausedDeploy {
 /**
  * Asks at a terminal whether code and data go back, only the code, or neither, and does that.
  *
- * @returns The error to end with. Without an answer, it has one command.
+ * @returns The error to end with. Without an answer, it has the commands.
  */
 export async function decidePausedDeploy(
   session: Session,
   { release, paused, why }: PausedDeploy,
   rollBack: RollBack | undefined,
 ): Promise<CommandError> {
-  const { client, io } = session
+  const { io } = session
   const { Stack: stack } = release
   const point = await readStackRestorePoint(session, stack)
-  const data = point !== null && isComplete(point) ? describeReturnedData(point) : null
+  const data = point !== null && isComplete(point) ? describeLoss(point) : null
   const fact = paused.IsOwn ? 'has failed, and was not rolled back' : 'was not started again'
   const what = `${paused.Name} ${fact}, because ${paused.Obstacle}`
 
@@ -56,32 +56,26 @@ export async function decidePausedDeploy(
   const isAttended = io.isTerminal && !io.env['CI'] && !io.input().readableEnded
   const choice = isAttended && rollBack ? await ask(session, what, data) : null
   if (choice === null) {
-    const service = await client.call('GET /services/{}', paused.Name).catch(() => null)
-    return new CommandError(exitCodes.error, {
-      what,
-      why,
-      hint: describeWayBack(release, service, data),
-    })
+    return new CommandError(exitCodes.error, { what, why, hint: describeWayBack(release, point) })
   }
 
   await rollBack?.(choice === 'data')
   return new CommandError(exitCodes.rolledBack, { what: `stack ${stack} was rolled back`, why })
 }
 
-/** Words one command. While only a service without visitors is down, the site confirms writes that `--data` would take out. */
+/** Words the two commands. That which replaces no data comes first. */
 function describeWayBack(
   { Stack, WayBack: To }: ReleaseProgress,
-  paused: ApiService | null,
-  data: string | null,
+  point: RestorePointReport | null,
 ): string {
-  const hasVisitors =
-    paused !== null && (hasRouteLabels(paused) || Boolean(paused.Endpoint.Ports?.length))
-  if (data !== null && hasVisitors) {
-    return `\`${rollbackCommand(Stack, { To, HasData: true })}\` returns the code, and ${data}`
-  }
   const codeOnly = `\`${rollbackCommand(Stack, { To })}\` returns only the code, which may not work with that data`
-  return data === null ? codeOnly : `${codeOnly}; with --data it also returns ${data}`
+  if (point?.Phase !== 'ready') return codeOnly
+  return `${codeOnly}; \`${rollbackCommand(Stack, { To, HasData: true })}\` also returns ${describeLoss(point)}`
 }
+
+/** Words what a rollback with data returns, and whose writes it takes out. */
+const describeLoss = (point: RestorePointReport): string =>
+  `${describeReturnedData(point)}, and takes out every later write to ${listOf(point.Volumes.map(({ Name }) => Name))}`
 
 async function ask(
   { io }: Session,
@@ -89,13 +83,13 @@ async function ask(
   data: string | null,
 ): Promise<'data' | 'code' | null> {
   const choices = [
-    data === null ? [] : `  d  the code, and ${data}; later writes are set aside for seven days`,
     '  c  only the code, which may not work with that data',
+    data === null ? [] : `  d  the code and ${data}; those are set aside for seven days`,
     '  n  neither',
   ].flat()
   io.err(`${what}\n${choices.join('\n')}\n`)
 
-  const answer = await io.readLine(`What is to be rolled back? [${data === null ? '' : 'd/'}c/N] `)
+  const answer = await io.readLine(`What is to be rolled back? [c/${data === null ? '' : 'd/'}N] `)
   if (data !== null && /^d(?:ata)?$/i.test(answer.trim())) return 'data'
   return /^c(?:ode)?$/i.test(answer.trim()) ? 'code' : null
 }

@@ -36,11 +36,12 @@ export async function printHistory(
   printListing(io, columns, rows, flags)
 }
 
-function noteOf({ Rollback, Cause, Obstacle }: ReleaseRecord): string {
+function noteOf({ Rollback, Cause, Obstacle, HasLostRestorePoint }: ReleaseRecord): string {
   const target = Rollback?.To === undefined ? '' : ` to ${Rollback.To}`
   return [
     Rollback && `rollback${target}${Rollback.HasData ? ', with data' : ''}`,
     Cause?.Reason,
+    HasLostRestorePoint && 'its restore point was removed for room',
     Obstacle && `cannot be deployed: ${Obstacle}`,
   ]
     .filter(Boolean)

@@ -154,7 +154,7 @@ function describeStaying(release: ReleaseProgress, services: readonly WatchedSer
   if (staying.length === 0 || release.Rollback) return []
   const fact = `the new version stays in ${namesOf(staying)}`
 
-  // The error about changed data has the one command.
+  // The error about changed data has the commands.
   if (findUndecided(release) !== undefined) return [fact]
   const command = rollbackCommand(release.Stack, { To: release.WayBack })
   return [`warning: ${fact}; to undo that, run \`${command}\``]

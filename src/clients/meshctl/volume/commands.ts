@@ -16,7 +16,7 @@ volume and a stack have the same name, select the stack with stack/NAME.`
 const removeHelp = `
 NAME@NODE removes only the copies on that node. NAME@NODE/FOLDER removes a single
 old copy that \`volume inspect\` lists, such as the copy that a move left behind.
-Backups are not removed.`
+A restore point goes for all its volumes. Backups are not removed.`
 
 const restoreHelp = `
 The command shows its plan, with the age of the data, and asks you before it

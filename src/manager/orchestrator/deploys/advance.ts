@@ -21,7 +21,8 @@ import type { ChangeSet } from '../change-set.ts'
 import { decideRestart } from '../restart.ts'
 import { hasOldTasks } from '../task-dirty.ts'
 import { isUpdatePaused, isUpdating } from '../update-progress.ts'
-import { advanceCheck, recordDigest } from './former-version.ts'
+import { recordDigest } from './first-digest.ts'
+import { advanceCheck } from './former-version.ts'
 import { followsDeploy } from './gates.ts'
 import {
   allTasksOf,

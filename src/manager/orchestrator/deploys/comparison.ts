@@ -1,72 +1,80 @@
-// Asks the homes how a service's data differs from the restore point of its deploy.
-import type { DataComparison } from '#model/docker.ts'
+// Asks the homes for a digest of a service's data.
+import type { NodeId } from '#mesh/base/ids.ts'
+import type { ComparedData, DataComparison } from '#model/docker.ts'
+import { maxChangedFiles } from '#model/observed.ts'
 import type { DeployMember } from '#model/service-deploy.ts'
-import { formerSpecOf } from '#model/releases/by-hand.ts'
-import { stackOfService } from '#model/service.ts'
-import { isSameContainer } from '#model/task-spec.ts'
-import { isInPlace, isBeingMade, type RestorePoint } from '#model/volumes/restore-point.ts'
+import { isInPlace, type RestorePoint } from '#model/volumes/restore-point.ts'
+import { findOwnVolume, volumesNamed } from '#model/volumes/volume.ts'
 import type { ChangeSet } from '../change-set.ts'
 
-/** What a service's data can be compared with, or why that is not possible. */
-export type Reference =
-  | { readonly point: RestorePoint; readonly volumeIds: readonly string[] }
-  | { readonly obstacle: string }
+/**
+ * Decides how each volume of a service is read. Returns null if one has no home.
+ *
+ * @param point - The restore point whose copies count.
+ */
+export function planComparison(
+  changeSet: ChangeSet,
+  { name, body }: DeployMember,
+  point: RestorePoint | undefined,
+): ComparedData | null {
+  const Volumes: string[] = []
+  const Listed: NonNullable<ComparedData['Listed']>[number][] = []
+  for (const source of body.Deploy.Data ?? []) {
+    const volume = findOwnVolume(volumesNamed(changeSet.catalog, source), name)
+    if (!volume?.home) return null
 
-/** Whether no task of a restore point's release has started. */
-export const precedesNewCode = (point: RestorePoint): boolean =>
-  isBeingMade(point) || point.Phase === 'aborted'
-
-/** Finds the restore point that was made under a service's former version, if it has all of its data. */
-export function findReference(changeSet: ChangeSet, service: DeployMember): Reference {
-  const point = changeSet.restorePointOf(stackOfService(service) ?? '')
-  const isOfDeploy = point !== undefined && point.Index < service.updateVersion
-  if (!isOfDeploy || (point.Phase !== 'ready' && !precedesNewCode(point))) {
-    return { obstacle: 'the deploy has no restore point' }
+    const { id: ID } = volume
+    const copy = point?.Volumes.find((it) => it.ID === ID && isInPlace(changeSet, it))
+    if (copy === undefined) Listed.push({ ID })
+    else Volumes.push(ID)
+    if (copy?.ExcludedParts) Listed.push({ ID, Parts: copy.ExcludedParts })
   }
 
-  const saved = point.Specs[service.id]?.TaskTemplate
-  const former = formerSpecOf(changeSet.catalog, service.body)?.TaskTemplate
-  if (saved === undefined || former === undefined || !isSameContainer(saved, former)) {
-    return { obstacle: 'an earlier deploy may have changed its data' }
+  return {
+    ...(point && Volumes.length > 0 && { RestorePoint: point.Id }),
+    Volumes,
+    ...(Listed.length > 0 && { Listed }),
+    StoppedAtMs: changeSet.nowMs,
   }
-
-  const volumeIds: string[] = []
-  for (const name of service.body.Deploy.Data ?? []) {
-    const copies = point.Volumes.filter(({ Name }) => Name === name)
-    const isWhole = copies.every((it) => !it.ExcludedParts && isInPlace(changeSet, it))
-    if (copies.length === 0 || !isWhole) return { obstacle: `the restore point lacks ${name}` }
-    volumeIds.push(...copies.map(({ ID }) => ID))
-  }
-  return { point, volumeIds }
 }
 
 /** Builds the request to the homes. */
-export const newComparison = (
-  { catalog }: ChangeSet,
-  { point, volumeIds }: Exclude<Reference, { obstacle: string }>,
-): DataComparison => ({ RestorePoint: point.Id, Volumes: volumeIds, Step: catalog.index + 1 })
+export const newComparison = ({ catalog }: ChangeSet, data: ComparedData): DataComparison => ({
+  ...data,
+  Step: catalog.index + 1,
+})
 
-/**
- * Joins the answers of the homes.
- *
- * @returns Undefined while a home has not answered, and null if one has failed.
- */
-export function digestOf(
-  { observed }: ChangeSet,
+/** What the homes have found. `digest` is null if one has failed. */
+export interface ComparisonResult {
+  readonly digest: string | null
+  /** Some of the files that have changed. A node supplies the names. */
+  readonly changed: readonly string[]
+}
+
+/** Joins the answers of the homes. Returns undefined while one has not answered. */
+export function resultOf(
+  { observed, volumes }: ChangeSet,
   { id, body }: DeployMember,
-  { Volumes }: RestorePoint,
-): string | null | undefined {
-  const asked = body.Deploy.Comparison
-  const homes = new Set(
-    Volumes.filter(({ ID }) => asked?.Volumes.includes(ID)).map((it) => it.Home),
-  )
+): ComparisonResult | undefined {
+  const { Volumes = [], Listed = [], Step } = body.Deploy.Comparison ?? {}
+  const homesOf = (ids: readonly string[]): Set<NodeId | null> =>
+    new Set(ids.map((it) => volumes.get(it)?.home ?? null))
+  const listingHomes = homesOf(Listed.map(({ ID }) => ID))
 
-  let joined = ''
-  for (const home of homes) {
+  const digests: string[] = []
+  const listings: string[] = []
+  const changed: string[] = []
+  for (const home of homesOf(Volumes).union(listingHomes)) {
+    if (home === null) return { digest: null, changed: [] }
     const record = observed.restorePoints?.get(home)?.get(id)
-    if (record === undefined || record.step !== asked?.Step) return undefined
-    if (record.digest === undefined) return null
-    joined += record.digest
+    if (record === undefined || record.step !== Step) return undefined
+
+    const listing = listingHomes.has(home) ? record.listing : ''
+    if (record.digest === undefined || listing === undefined) return { digest: null, changed: [] }
+    digests.push(record.digest)
+    listings.push(listing)
+    changed.push(...(record.changed ?? []))
   }
-  return joined
+  const digest = [...digests, ...listings.sort()].join('')
+  return { digest, changed: changed.slice(0, maxChangedFiles) }
 }

@@ -4,36 +4,27 @@ import { listOf } from '#model/formats/words.ts'
 import type { UpdateCause } from '#model/docker.ts'
 import {
   awaitsReturn,
+  digestPartOf,
   isBeingChecked,
-  lacksDigest,
   type DeployMember,
 } from '#model/service-deploy.ts'
-import { stackOfService } from '#model/service.ts'
-import {
-  hasVisitors,
-  isBeingMade,
-  restorePointOf,
-  type RestorePoint,
-} from '#model/volumes/restore-point.ts'
+import { hasVisitors } from '#model/volumes/restore-point.ts'
 import { mayRun } from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
-import { hasCurrentContainer } from '../task-dirty.ts'
 import { stopTask } from '../task-lifecycle.ts'
 import { pauseUpdate, rollBackUpdate } from '../update.ts'
-import { digestOf, findReference, newComparison, precedesNewCode } from './comparison.ts'
+import { newComparison, resultOf, type ComparisonResult } from './comparison.ts'
 import {
   beginCheck,
   withDeploy,
   formerTasksOf,
-  hasFormerTasks,
   hasWaited,
   membersBeside,
   membersNamed,
+  sharersOf,
 } from './members.ts'
 import { needsComparison } from './gates.ts'
-
-/** Longest wait of a new task for the digest of its data. Its visitors wait meanwhile. */
-const maxDigestMs = 10_000
+import { isDataUntouched } from './untouched-data.ts'
 
 /** Longest wait of a failed service for the tasks of other services on its data to stop. */
 const maxSharedStopMs = 15_000
@@ -41,82 +32,30 @@ const maxSharedStopMs = 15_000
 /** Longest time for a verdict. It is enough for a home to reboot. */
 const maxCheckMs = 5 * 60_000
 
-/** Lists the other services of a deploy that write to a service's data. */
-const sharersOf = (changeSet: ChangeSet, service: DeployMember): DeployMember[] =>
-  membersBeside(changeSet, service).filter(
-    ({ id, body }) =>
-      id !== service.id && body.Deploy.Data?.some((it) => service.body.Deploy.Data?.includes(it)),
-  )
-
-/** Notes how a service's data differs from the restore point, once its former version has stopped. */
-export function recordDigest(changeSet: ChangeSet, service: DeployMember): void {
-  const { Comparison, ...deploy } = service.body.Deploy
-  const record = (Digest: string | null) => withDeploy(changeSet, service, { ...deploy, Digest })
-
-  // The former version of a start-first service runs until the new version works.
-  const reference = findReference(changeSet, service)
-  const keepsTasks =
-    service.rollout.order !== 'stop-first' ||
-    changeSet.tasksOf(service.id).some((it) => mayRun(it) && hasCurrentContainer(it, service))
-  if ('obstacle' in reference || (keepsTasks && !deploy.IsReplaced)) return void record(null)
-  if (reference.point.Phase === 'aborted') return void record('')
-
-  if (Comparison !== undefined) {
-    const digest = digestOf(changeSet, service, reference.point)
-    if (digest !== undefined || hasWaited(changeSet, service, maxDigestMs)) record(digest ?? null)
-    return
-  }
-  if (hasFormerTasks(changeSet, service) || awaitsSite(changeSet, service)) return
-
-  // The homes finish the copies only after they have seen this pass.
-  const { Phase } = restorePointOf(changeSet.catalog, stackOfService(service) ?? '') ?? {}
-  if (Phase === 'copying' || Phase === 'stopping') record('')
-  else if (!isBeingMade(reference.point)) {
-    const asked = newComparison(changeSet, reference)
-    withDeploy(changeSet, service, { ...deploy, Comparison: asked, SinceMs: changeSet.nowMs })
-  }
-}
-
-/** Whether a worker waits for the stop of a site on its data, whose last writes must not count as changes. */
-const awaitsSite = (changeSet: ChangeSet, service: DeployMember): boolean =>
-  !hasVisitors(changeSet.catalog, service) &&
-  sharersOf(changeSet, service).some(
-    (other) =>
-      lacksDigest(other.body.Deploy) &&
-      other.body.Deploy.StartsAfter === undefined &&
-      hasVisitors(changeSet.catalog, other) &&
-      formerTasksOf(changeSet, other).length > 0,
-  )
-
 /** Takes the next step for a service that is `failing` or `returning`. */
 export function advanceCheck(changeSet: ChangeSet, service: DeployMember): void {
-  const { Comparison, Digest, Data = [], HadEnded } = service.body.Deploy
+  const { Comparison, Compared, Digest, Data = [], HadEnded } = service.body.Deploy
   if (HadEnded) return keep(changeSet, service, 'its former version would run once more')
   if (!needsComparison(changeSet, service)) return goBack(changeSet, service)
 
-  // No task of the deploy starts on the data before the digest is known.
-  if (Digest === undefined) return goBack(changeSet, service)
-  const reference = findReference(changeSet, service)
-  if ('obstacle' in reference) return keep(changeSet, service, reference.obstacle)
-  if (precedesNewCode(reference.point)) return goBack(changeSet, service)
-
-  const unknown = describeUnknown(Data)
-  if (Digest === null || hasWaited(changeSet, service, maxCheckMs)) {
-    return keep(changeSet, service, unknown)
+  // Without a digest, no task of the release has run except beside the former version.
+  if (Digest === undefined || isDataUntouched(changeSet, service)) return goBack(changeSet, service)
+  if (Digest === null || Compared === undefined || hasWaited(changeSet, service, maxCheckMs)) {
+    return keep(changeSet, service, describeUnknown(Data))
   }
 
   if (Comparison === undefined) {
     if (isStopping(changeSet, service)) return
-    const asked = newComparison(changeSet, reference)
+    const asked = newComparison(changeSet, Compared)
     const next = isQuiet(changeSet, service) ? { ...asked, IsFinal: true as const } : asked
     return void withDeploy(changeSet, service, { ...service.body.Deploy, Comparison: next })
   }
 
-  const digest = digestOf(changeSet, service, reference.point)
-  if (digest === undefined) return
-  if (digest !== Digest) keep(changeSet, service, digest === null ? unknown : describeChange(Data))
+  const result = resultOf(changeSet, service)
+  if (result === undefined) return
+  if (result.digest !== Digest) keep(changeSet, service, describeResult(Data, result))
   else if (!Comparison.IsFinal) stopWriters(changeSet, service)
-  else if (!awaitsWorkers(changeSet, service, reference.point)) goBack(changeSet, service)
+  else if (!awaitsWorkers(changeSet, service)) goBack(changeSet, service)
 }
 
 /**
@@ -129,30 +68,32 @@ export function findObstacleEarly(
   service: DeployMember,
 ): string | null | undefined {
   const { Deploy } = service.body
-  const { Comparison, Digest, Data } = Deploy
-  if (Data === undefined || Digest === undefined) return null
-  const reference = findReference(changeSet, service)
-  if ('obstacle' in reference) return reference.obstacle
-  if (precedesNewCode(reference.point)) return null
-  if (Digest === null) return describeUnknown(Data)
+  const { Comparison, Compared, Digest, Data } = Deploy
+  if (Data === undefined || Digest === undefined || isDataUntouched(changeSet, service)) return null
+  if (Digest === null || Compared === undefined) return describeUnknown(Data)
 
   if (Comparison === undefined) {
-    const asked = newComparison(changeSet, reference)
+    const asked = newComparison(changeSet, Compared)
     withDeploy(changeSet, service, { ...Deploy, Comparison: asked, SinceMs: changeSet.nowMs })
     return undefined
   }
 
-  const digest = digestOf(changeSet, service, reference.point)
-  if (digest === undefined && !hasWaited(changeSet, service, maxCheckMs)) return undefined
-  if (digest === Digest) return null
-  return typeof digest === 'string' ? describeChange(Data) : describeUnknown(Data)
+  const result = resultOf(changeSet, service)
+  if (result !== undefined) return result.digest === Digest ? null : describeResult(Data, result)
+  return hasWaited(changeSet, service, maxCheckMs) ? describeUnknown(Data) : undefined
 }
 
 const describeUnknown = (data: readonly string[]): string =>
   `meshd cannot tell whether ${listOf(data)} has changed`
 
-const describeChange = (data: readonly string[]): string =>
-  `${data.length === 1 ? data[0] : 'its data'} has changed since its former version stopped`
+function describeResult(data: readonly string[], { digest, changed }: ComparisonResult): string {
+  if (digest === null) return describeUnknown(data)
+  const fact = `${data.length === 1 ? data[0] : 'its data'} has changed since its former version stopped`
+
+  // A task chooses the names, and they must not pass for a part of a message or a command.
+  const names = changed.map((path) => path.replaceAll(/[^\p{L}\p{N}./@+=_~-]/gu, '?'))
+  return names.length === 0 ? fact : `${fact} (${names.join(', ')})`
+}
 
 /**
  * Lists the workers on the data of a failed service that go back with it. They are judged at the same time,
@@ -182,10 +123,9 @@ const isQuiet = (changeSet: ChangeSet, service: DeployMember): boolean =>
   )
 
 /** Whether a home has yet to compare the data for a worker, before the service's former version writes again. */
-function awaitsWorkers(changeSet: ChangeSet, service: DeployMember, point: RestorePoint): boolean {
+function awaitsWorkers(changeSet: ChangeSet, service: DeployMember): boolean {
   const isOpen = (worker: DeployMember): boolean =>
-    worker.body.Deploy.Comparison?.IsFinal !== true ||
-    digestOf(changeSet, worker, point) === undefined
+    worker.body.Deploy.Comparison?.IsFinal !== true || resultOf(changeSet, worker) === undefined
   const workers = workersBeside(changeSet, service)
   return workers.some(isOpen) && !hasWaited(changeSet, service, maxSharedStopMs)
 }
@@ -257,6 +197,7 @@ function keep(changeSet: ChangeSet, service: DeployMember, Obstacle: string): vo
     ID,
     State: HadEnded ? 'failed' : 'paused',
     Obstacle,
+    ...digestPartOf(service.body.Deploy),
     ...(Data && hasVisitors(changeSet.catalog, service) && { SinceMs: changeSet.nowMs }),
     ...(StartsAfter && { StartsAfter }),
     ...(IsReplaced && { IsReplaced }),

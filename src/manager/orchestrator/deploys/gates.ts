@@ -70,6 +70,11 @@ function awaitsEarlyStop(changeSet: ChangeSet, { name, body }: DeployMember): bo
     .some((it) => hasFormerTasks(changeSet, it) || lacksDigest(it.body.Deploy))
 }
 
+/** Whether a service's new tasks wait for the digest of its data. Beside the former version, they do not. */
+const awaitsDigest = (changeSet: ChangeSet, service: DeployMember): boolean =>
+  lacksDigest(service.body.Deploy) &&
+  !formerTasksOf(changeSet, service).some((it) => it.isRunnable && it.state === 'running')
+
 /** Whether a task may not start yet, because of its deploy. */
 export function awaitsDeploy(changeSet: ChangeSet, task: TaskView): boolean {
   const service = changeSet.service(task.serviceId)
@@ -81,7 +86,7 @@ export function awaitsDeploy(changeSet: ChangeSet, task: TaskView): boolean {
     changeSet.releaseOf(Deploy.ID)?.Cause?.Code === 'restore-point'
   return (
     lacksRestorePoint ||
-    lacksDigest(Deploy) ||
+    awaitsDigest(changeSet, service) ||
     isHeldByDeploy(changeSet, service) ||
     awaitsOtherServices(changeSet, task)
   )

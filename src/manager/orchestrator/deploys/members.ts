@@ -2,13 +2,20 @@
 import { isInFuture } from '#mesh/base/clock.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { ServiceDeploy, ServiceSpec, UpdateCause } from '#model/docker.ts'
+import { containsPath } from '#model/formats/posix-path.ts'
 import type { Release } from '#model/releases/release.ts'
 import { hasReplicas } from '#model/service-mode.ts'
 import { isSameContainer } from '#model/task-spec.ts'
 import { withKeptFolders } from '#model/volumes/kept-folders.ts'
 import { writesData } from '#model/volumes/mounts.ts'
 import { mountsOfSlots } from '#model/volumes/users.ts'
-import { isDeployMember, membersOfDeploy, type DeployMember } from '#model/service-deploy.ts'
+import {
+  digestPartOf,
+  isDeployMember,
+  lacksDigest,
+  membersOfDeploy,
+  type DeployMember,
+} from '#model/service-deploy.ts'
 import { serviceByName, serviceView, type ServiceView } from '#model/service.ts'
 import { holdsSlot, mayRun, tasksOfService, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
@@ -30,6 +37,19 @@ export const membersNamed = (
     const other = changeSet.service(serviceByName(changeSet.catalog, name)?.id ?? '')
     return isDeployMember(other) && other.body.Deploy.ID === body.Deploy.ID ? other : []
   })
+
+/** Lists the other services of a release that write to a service's data. */
+export const sharersOf = (changeSet: ChangeSet, service: DeployMember): DeployMember[] =>
+  membersBeside(changeSet, service).filter(
+    ({ id, body }) =>
+      id !== service.id && body.Deploy.Data?.some((it) => service.body.Deploy.Data?.includes(it)),
+  )
+
+/** Whether the sources of two mounts have data in common. */
+export const sharesData = (left: string, right: string): boolean =>
+  left.startsWith('/') && right.startsWith('/')
+    ? containsPath(left, right) || containsPath(right, left)
+    : left === right
 
 /** Lists the tasks of a service, also if it is not in the scope of the pass. */
 export const allTasksOf = (changeSet: ChangeSet, { id }: ServiceView): TaskView[] =>
@@ -110,7 +130,7 @@ export function dataPartOf(
   changeSet: ChangeSet,
   service: ServiceView,
   former: ServiceSpec,
-): Pick<ServiceDeploy, 'Data' | 'Digest' | 'HadEnded'> {
+): Pick<ServiceDeploy, 'Data' | 'Digest' | 'Compared' | 'HadEnded'> {
   // A job that runs once is never started again, so nothing of it is compared.
   if (isUnscheduledJob(service)) return {}
 
@@ -128,13 +148,16 @@ export function dataPartOf(
       { ...former.TaskTemplate, ForceUpdate: 0 },
     ) ||
     earlier?.StartsAfter !== undefined
-  const isPending = earlier?.State === 'updating' && earlier.Data !== undefined
-  const Digest = isPending ? earlier.Digest : (earlier?.Digest ?? null)
   const HadEnded = isGone ? earlier?.HadEnded : hasRunToEnd(changeSet, service)
-  return {
-    ...(Data.length > 0 && { Data, ...(isGone && Digest !== undefined && { Digest }) }),
-    ...(HadEnded && { HadEnded }),
-  }
+  if (Data.length === 0) return { ...(HadEnded && { HadEnded }) }
+
+  // One digest cannot tell of data that each replica has for itself, or that has no home.
+  const isSingle = view.mode.kind === 'replicated' && view.mode.replicas <= 1
+  const isAtHome = mounts.every((it) => it.class === 'kept' && (isSingle || !it.isPerSlot))
+  const isToCome = !isGone || (earlier !== undefined && lacksDigest(earlier))
+  const digest =
+    isAtHome && isToCome ? {} : { Digest: null, ...(isGone && earlier && digestPartOf(earlier)) }
+  return { ...digest, Data, ...(HadEnded && { HadEnded }) }
 }
 
 /** Whether the tasks of a service have ended, and its restart policy has started no others, as after a script. */

@@ -23,6 +23,7 @@ import {
   type ServiceView,
 } from '#model/service.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { planComparison } from '../deploys/comparison.ts'
 
 /** Makes a release for each stack in the scope that has a spec with a later number than its releases. */
 export function adoptStacks(changeSet: ChangeSet): void {
@@ -82,9 +83,12 @@ function adopt(changeSet: ChangeSet, Stack: string): void {
 
   for (const service of members) {
     const { Deploy, ...body } = service.body
+    // A digest of 1.4 is always one of the differences from the restore point.
+    const hasDigest = typeof Deploy.Digest === 'string' || Deploy.Comparison !== undefined
+    const Compared = hasDigest ? planComparison(changeSet, service, point) : null
     const next = wasLeftOut(service)
       ? asInactive(body, `release ${Number} went back`)
-      : { ...body, Deploy: { ...Deploy, ID: id } }
+      : { ...body, Deploy: { ...Deploy, ID: id, ...(Compared && { Compared }) } }
     changeSet.replaceService(service, next, serviceClaims(next))
   }
 }

@@ -13,6 +13,7 @@ import {
   type ReleaseCause,
 } from '#model/releases/release.ts'
 import {
+  digestPartOf,
   hasFailedDeploy,
   isBeingChecked,
   isDeployMember,
@@ -212,8 +213,10 @@ function leaveRelease(changeSet: ChangeSet, service: DeployMember): void {
 
   const hasSucceeded = newest.State === 'succeeded' && releaseIdOf(newest) === Deploy.ID
   const holdsGuard = body.HeldRoutes && Deploy.State !== 'failed' && Deploy.State !== 'returned'
-  const stays = { ID: Deploy.ID, State: 'stays' } as const
-  if (hasSucceeded || !holdsGuard) changeSet.replaceService(service, body)
+  // A later release may go back to the version before one that has not come up.
+  const digest = Deploy.State === 'overdue' || Deploy.State === 'stays' ? digestPartOf(Deploy) : {}
+  const stays = { ID: Deploy.ID, State: 'stays', ...digest } as const
+  if (hasSucceeded || !(holdsGuard || digest.Data)) changeSet.replaceService(service, body)
   else if (Deploy.State !== 'stays') changeSet.replaceService(service, { ...body, Deploy: stays })
 }
 

@@ -2,7 +2,6 @@
 import { toJson } from '#model/catalog-object.ts'
 import { edgeServiceOf } from '#model/cluster/edge.ts'
 import type { ServiceDeploy, ServiceSpec } from '#model/docker.ts'
-import { containsPath } from '#model/formats/posix-path.ts'
 import { hasTurn, isLeftOut, type ReleaseEntry } from '#model/releases/release.ts'
 import {
   portClaim,
@@ -13,9 +12,10 @@ import {
 } from '#model/service.ts'
 import { specChanges } from '#model/spec-changes.ts'
 import { isSameContainer } from '#model/task-spec.ts'
+import { isAsleep } from '#model/traffic/state.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import { homesOf, reportOf } from '#model/volumes/restore-point.ts'
-import { dataPartOf } from '../deploys/members.ts'
+import { dataPartOf, sharesData } from '../deploys/members.ts'
 import { withMountsInEffect } from '../specs/changed-mounts.ts'
 import { isUnproven } from '../specs/rollback-target.ts'
 import { writeRollback } from '../specs/store-spec.ts'
@@ -30,16 +30,16 @@ export interface TurnRefusal {
   readonly problem: string
 }
 
-/** Whether a turn must wait, because it would stop a site whose data is still being copied. */
+/** Whether a turn must wait, because it would stop or wake a site whose data is still being copied. */
 export function awaitsFirstCopy(pass: ReleasePass, entry: ReleaseEntry): boolean {
   const { point, changeSet } = pass
   const isCopying = (home: Parameters<typeof reportOf>[2]): boolean =>
     point !== undefined && reportOf(changeSet.observed, point, home) === undefined
-  return (
-    point?.Phase === 'copying' &&
-    homesOf(point).some(isCopying) &&
-    givingWayTo(pass, entry).length > 0
-  )
+  if (point?.Phase !== 'copying' || point.HasOutage || !homesOf(point).some(isCopying)) return false
+
+  const service = pass.service(entry.Name)
+  const wakes = service !== undefined && isAsleep(changeSet.trafficOf(service.id), service)
+  return wakes || givingWayTo(pass, entry).length > 0
 }
 
 /**
@@ -185,11 +185,6 @@ const sourcesOf = (spec: ServiceSpec): string[] =>
     .filter(writesData)
     .map(({ source }) => source)
 
-const overlaps = (left: string, right: string): boolean =>
-  left.startsWith('/') && right.startsWith('/')
-    ? containsPath(left, right) || containsPath(right, left)
-    : left === right
-
 /** What a service takes over from another one. */
 interface Takeover {
   readonly hasData: boolean
@@ -209,7 +204,7 @@ function takeoverOf(pass: ReleasePass, entry: ReleaseEntry, other: ServiceView):
   const written = sourcesOf(other.body.Spec)
   const places = placesOf(other, other.body.Spec)
   return {
-    hasData: addedBy(sourcesOf).some((mine) => written.some((it) => overlaps(it, mine))),
+    hasData: addedBy(sourcesOf).some((mine) => written.some((it) => sharesData(it, mine))),
     hasPlace: addedBy((spec) => placesOf(service, spec)).some((it) => places.includes(it)),
   }
 }

@@ -1,7 +1,6 @@
 // The steps of a pass that concern restore points.
-import { chooseRestorePoint } from '#model/data-rollback.ts'
-import type { DiskPressure } from '#model/observed.ts'
-import { chooseStackRestorePoint } from '#model/releases/rollback-target.ts'
+import type { Observed } from '#model/observed.ts'
+import { findWayBack, isOnFullDisk } from '#model/releases/way-back.ts'
 import {
   isInPlace,
   homesOf,
@@ -17,7 +16,7 @@ import {
 } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { advanceMaking } from './making.ts'
-import { OwnerPass } from './owner-pass.ts'
+import { OwnerPass, removeForRoom } from './owner-pass.ts'
 import { advanceRollback, releaseVolumes } from './rolling-back.ts'
 
 /** Adds the services of each active restore point to the scope, because their tasks wait for each other. */
@@ -33,9 +32,15 @@ export function includeRestorePoints(changeSet: ChangeSet): void {
 export function advanceRestorePoints(changeSet: ChangeSet): void {
   for (const [id, point] of restorePointsOf(changeSet.catalog)) {
     if (isBeingMade(point)) {
-      changeSet.replaceRestorePoint(id, advanceMaking(new OwnerPass(changeSet, id, point)))
+      changeSet.replaceRestorePoint(
+        id,
+        advanceMaking(new OwnerPass(changeSet, id, point), point.Phase),
+      )
     } else if (isRollingBack(point)) {
-      changeSet.replaceRestorePoint(id, advanceRollback(new OwnerPass(changeSet, id, point)))
+      changeSet.replaceRestorePoint(
+        id,
+        advanceRollback(new OwnerPass(changeSet, id, point), point.Phase),
+      )
     } else if (isObsolete(changeSet, point)) changeSet.replaceRestorePoint(id, null)
     else if (isOutdated(changeSet, point)) {
       changeSet.replaceRestorePoint(`${id}/${point.Id}`, { ...point, Owner: id })
@@ -46,24 +51,13 @@ export function advanceRestorePoints(changeSet: ChangeSet): void {
   releaseVolumes(changeSet)
 }
 
-const hasDiskAt = (
-  { observed }: ChangeSet,
-  point: RestorePoint,
-  levels: readonly DiskPressure['level'][],
-): boolean =>
-  homesOf(point).some((home) =>
-    levels.some((level) => observed.nodes.get(home)?.diskPressure?.level === level),
-  )
-
-/** Whether a restore point is too old, takes the last room on a disk, or no longer fits the services or the homes. */
+/** Whether a restore point is too old, or no longer fits the services or the homes. */
 function isObsolete(changeSet: ChangeSet, point: RestorePoint): boolean {
   const ageMs = changeSet.nowMs - (point.FinishedAtMs ?? point.StepAtMs)
   if (ageMs >= restorePointRetentionMs) return true
   if (point.Phase !== 'ready') return false
   if (!Object.keys(point.Specs).some((id) => changeSet.service(id))) return true
-
-  const isFull = hasDiskAt(changeSet, point, ['critical'])
-  return isFull || point.Volumes.some(({ ID, Home }) => changeSet.volumes.get(ID)?.home !== Home)
+  return point.Volumes.some(({ ID, Home }) => changeSet.volumes.get(ID)?.home !== Home)
 }
 
 /**
@@ -73,20 +67,30 @@ function isObsolete(changeSet: ChangeSet, point: RestorePoint): boolean {
 const isOutdated = (changeSet: ChangeSet, { Phase, Owner, Volumes }: RestorePoint): boolean =>
   Phase === 'ready' && Owner === undefined && !Volumes.every((it) => isInPlace(changeSet, it))
 
-/** Removes the earlier restore points that are too many, or on a disk that fills. The target of a rollback stays. */
+/** Removes the restore points that are too many, or on a disk that fills. That of a rollback goes last. */
 function removeSurplus(changeSet: ChangeSet): void {
-  const { catalog } = changeSet
+  const { catalog, observed, nowMs } = changeSet
   for (const [owner, entries] of restorePointsByOwner(catalog)) {
-    const ready = entries.filter(([, { Phase }]) => Phase === 'ready')
-    const isCramped = ([, point]: (typeof ready)[number]): boolean =>
-      point.Owner !== undefined && hasDiskAt(changeSet, point, ['high', 'critical'])
-    if (ready.length <= maxRestorePoints && !ready.some(isCramped)) continue
+    const ready = entries.filter(
+      ([id, { Phase }]) => Phase === 'ready' && changeSet.restorePointOf(id),
+    )
+    const cramped = ready.filter(([, point]) => isCramped(observed, point))
+    if (ready.length <= maxRestorePoints && cramped.length === 0) continue
 
-    const choose =
-      entries[0]?.[1].Stack === undefined ? chooseRestorePoint : chooseStackRestorePoint
-    const target = choose(catalog, owner)
-    const others = ready.filter(([, point]) => point.Id !== target?.Id)
-    const surplus = [...others.slice(maxRestorePoints - 1), ...others.filter(isCramped)]
-    for (const [id] of surplus) changeSet.replaceRestorePoint(id, null)
+    const target = findWayBack(catalog, owner)
+    const others = ready.filter(([, point]) => point.Id !== target?.point.Id)
+    for (const [id] of others.slice(maxRestorePoints - 1)) changeSet.replaceRestorePoint(id, null)
+
+    for (const [id, point] of cramped) {
+      const isTarget = point.Id === target?.point.Id
+      const isSpared = isTarget && (nowMs < target.sparedUntilMs || !isOnFullDisk(observed, point))
+      if (!isSpared) removeForRoom(changeSet, id, point)
+    }
   }
 }
+
+/** Whether a disk needs the room of a restore point. An earlier one gives way before the disk is full. */
+const isCramped = (observed: Observed, point: RestorePoint): boolean =>
+  isOnFullDisk(observed, point) ||
+  (point.Owner !== undefined &&
+    homesOf(point).some((home) => observed.nodes.get(home)?.diskPressure?.level === 'high'))

@@ -10,6 +10,7 @@ import {
   hasVisitors,
   homesOf,
   inPhase,
+  type MakingPhase,
   type OmittedData,
   type RestorePoint,
   type RestorePointObstacle,
@@ -41,18 +42,23 @@ const maxBusyHoldMs = 120_000
 /** The part of `maxHoldMs` in which the other tasks on its data may stop. */
 const maxStopWaitMs = 5000
 
+/** The step of each phase. It returns the restore point afterwards. */
+const steps: Readonly<Record<MakingPhase, (pass: OwnerPass) => RestorePoint | null>> = {
+  copying: afterCopying,
+  stopping: afterStopping,
+  finishing: afterFinishing,
+}
+
 /** Returns the restore point after the next step, or null if no deploy has followed its start. */
-export function advanceMaking(before: OwnerPass): RestorePoint | null {
+export function advanceMaking(before: OwnerPass, phase: MakingPhase): RestorePoint | null {
   const pass = new OwnerPass(before.changeSet, before.owner, withHoldTime(before))
+  const moved = pass.point.Volumes.find((volume) => !isInPlace(pass.changeSet, volume))
+  if (moved === undefined) return steps[phase](pass)
+  return giveUp(pass, { Reason: `volume ${moved.Name} was moved or restored` })
+}
+
+function afterStopping(pass: OwnerPass): RestorePoint {
   const { changeSet, point } = pass
-  const moved = point.Volumes.find((volume) => !isInPlace(changeSet, volume))
-  if (moved !== undefined) {
-    return giveUp(pass, { Reason: `volume ${moved.Name} was moved or restored` })
-  }
-
-  if (point.Phase === 'copying') return afterCopying(pass)
-  if (point.Phase === 'finishing') return afterFinishing(pass)
-
   // Any task that still runs is paused, so the wait is only until one new task could start.
   const isEarly = point.HeldAtMs === undefined && laterTasksOf(pass).some(isPrepared)
   if (isEarly && !pass.hasLasted(maxTaskWaitMs)) return point
@@ -63,8 +69,8 @@ export function advanceMaking(before: OwnerPass): RestorePoint | null {
 }
 
 /**
- * Notes since when a new task could start, but for the restore point. During the first copy that counts only for a
- * site whose old task has crashed, sleeps or had to make room. It does not count while the task's own node is dead,
+ * Notes since when a new task could start, but for the restore point. During the first copy that counts only in an
+ * outage, or for a site whose old task has since crashed or made room. It does not count while the task's own node is dead,
  * so a restore point outlasts a reboot.
  */
 function withHoldTime(pass: OwnerPass): RestorePoint {
@@ -73,7 +79,7 @@ function withHoldTime(pass: OwnerPass): RestorePoint {
     if (!isPrepared(task) || awaitsPredecessor(changeSet, task)) return false
     if (!task.node || !isPresent(presenceOf(changeSet.observed, task.node))) return false
     if (awaitsOtherServices(changeSet, task)) return false
-    return point.Phase !== 'copying' || isSiteDown(pass, task.serviceId)
+    return point.Phase !== 'copying' || point.HasOutage === true || isSiteDown(pass, task.serviceId)
   }
   const { HeldAtMs = changeSet.nowMs, ...free } = point
   return laterTasksOf(pass).some(isHeld) ? { ...point, HeldAtMs } : free
@@ -124,7 +130,8 @@ function afterCopying(pass: OwnerPass): RestorePoint | null {
     if (!hasNewCode && later.length === 0) return null
   }
 
-  const reduced = withoutRefusedVolumes(pass)
+  const SizeBytes = homesOf(point).reduce((sum, it) => sum + (pass.reportOf(it)?.bytes ?? 0), 0)
+  const reduced = { ...withoutRefusedVolumes(pass), ...(SizeBytes > 0 && { SizeBytes }) }
   return inPhase(reduced, reduced.Volumes.length > 0 ? 'stopping' : 'skipped', changeSet.nowMs)
 }
 
@@ -201,7 +208,7 @@ function afterFinishing(pass: OwnerPass): RestorePoint {
   }
 
   for (const home of awaited) {
-    const limitMs = isWorking(pass, home) ? maxBusyHoldMs : maxHoldMs
+    const limitMs = isWorking(pass, home) && !point.HasOutage ? maxBusyHoldMs : maxHoldMs
     const isLate = hasHeld(pass, limitMs) || pass.hasLasted(maxCopyMs)
     if (isLate) return giveUp(pass, { Reason: describeDelay(pass, home, limitMs) })
   }

@@ -2,6 +2,7 @@
 import { isInFuture } from '#mesh/base/clock.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { RestorePointRecord } from '#model/observed.ts'
+import { releaseIdOf, releasesOf } from '#model/releases/release.ts'
 import type { ServiceView } from '#model/service.ts'
 import { mayRun, type TaskView } from '#model/task.ts'
 import { reportOf, servicesOfOwner, type RestorePoint } from '#model/volumes/restore-point.ts'
@@ -59,6 +60,20 @@ export class OwnerPass {
 
   nameOf(node: NodeId): string {
     return this.changeSet.node(node)?.name ?? node
+  }
+}
+
+/** Removes a restore point whose room is needed, and notes that in the release that has made it. */
+export function removeForRoom(
+  changeSet: ChangeSet,
+  id: string,
+  { Id, Stack = '' }: RestorePoint,
+): void {
+  changeSet.replaceRestorePoint(id, null)
+  for (const stored of releasesOf(changeSet.catalog, Stack)) {
+    if (stored.RestorePoint !== Id) continue
+    const release = changeSet.releaseOf(releaseIdOf(stored)) ?? stored
+    changeSet.replaceRelease({ ...release, HasLostRestorePoint: true })
   }
 }
 

@@ -22,61 +22,93 @@ import {
   volumesByRollback,
   type RestorePoint,
   type RestorePointObstacle,
+  type RollbackPhase,
 } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { awaitsDependents } from '../stop-order.ts'
 import { stopTask } from '../task-lifecycle.ts'
 import { deadlineMs, isUpdatePaused } from '../update-progress.ts'
 import { awaitsBackend, isBackend, isReplacedByRollback } from './gates.ts'
-import type { OwnerPass } from './owner-pass.ts'
+import { removeForRoom, type OwnerPass } from './owner-pass.ts'
 
 /** Longest time of each phase before `installing`. It is enough for a node to reboot. */
 const maxPhaseMs = 10 * 60_000
 
+/** Takes a step in one phase, and returns the restore point after it. */
+type Step = (pass: OwnerPass) => RestorePoint
+
+const steps: Readonly<Record<RollbackPhase, Step>> = {
+  checking: unlessGivenUp(check),
+  draining: unlessGivenUp(drain),
+  holding: unlessGivenUp(hold),
+  preparing: unlessGivenUp(prepare),
+  installing: install,
+  starting: start,
+}
+
 /** Returns the restore point after the next step of its rollback. */
-export function advanceRollback(pass: OwnerPass): RestorePoint {
+export const advanceRollback = (pass: OwnerPass, phase: RollbackPhase): RestorePoint =>
+  steps[phase](pass)
+
+/** Wraps the step of a phase in which nothing has changed yet, so that an obstacle ends the rollback. */
+function unlessGivenUp(step: Step): Step {
+  return (pass) => {
+    const { changeSet, point } = pass
+    const crowding = findCrowdingPoints(pass)
+    for (const [id, other] of crowding) removeForRoom(changeSet, id, other)
+    if (crowding.length > 0) return inPhase(point, point.Phase, changeSet.nowMs)
+
+    const obstacle = findObstacle(pass)
+    return obstacle === null ? step(pass) : giveUp(pass, obstacle)
+  }
+}
+
+function check(pass: OwnerPass): RestorePoint {
   const { changeSet, point } = pass
-  if (point.Phase === 'starting') {
-    const isWaiting = pass.services.some((it) => awaitsBackend(changeSet, point, it))
-    const isDue = !isWaiting || pass.hasLasted(Math.max(...pass.services.map(deadlineMs)))
-    return isDue ? inPhase(point, 'restored', changeSet.nowMs) : point
-  }
-  if (point.Phase === 'installing') return install(pass)
+  const isChecked = homesOf(point).every((home) => pass.reportOf(home))
+  return isChecked ? inPhase(point, 'draining', changeSet.nowMs) : point
+}
 
-  const crowding = findCrowdingPoints(pass)
-  for (const id of crowding) changeSet.replaceRestorePoint(id, null)
-  if (crowding.length > 0) return inPhase(point, point.Phase, changeSet.nowMs)
-
-  const obstacle = findObstacle(pass)
-  if (obstacle !== null) return giveUp(pass, obstacle)
-
-  if (point.Phase === 'checking') {
-    const isChecked = homesOf(point).every((home) => pass.reportOf(home))
-    return isChecked ? inPhase(point, 'draining', changeSet.nowMs) : point
-  }
-
-  // Requests in flight end before the database stops.
-  if (!stopTasks(pass, { isBackendStopped: point.Phase !== 'draining' })) return point
+/** Lets the requests in flight end before the database stops. */
+function drain(pass: OwnerPass): RestorePoint {
+  const { changeSet, point } = pass
+  if (!stopTasks(pass, { isBackendStopped: false })) return point
   holdVolumes(pass)
-  if (point.Phase === 'draining') {
-    stopTasks(pass, { isBackendStopped: true })
-    return inPhase(point, 'holding', changeSet.nowMs)
-  }
-  if (!areVolumesUnused(pass)) return point
-  return point.Phase === 'holding' ? inPhase(point, 'preparing', changeSet.nowMs) : commit(pass)
+  stopTasks(pass, { isBackendStopped: true })
+  return inPhase(point, 'holding', changeSet.nowMs)
+}
+
+function hold(pass: OwnerPass): RestorePoint {
+  const { changeSet, point } = pass
+  return quietVolumes(pass) ? inPhase(point, 'preparing', changeSet.nowMs) : point
+}
+
+function prepare(pass: OwnerPass): RestorePoint {
+  return quietVolumes(pass) ? commit(pass) : pass.point
+}
+
+function start(pass: OwnerPass): RestorePoint {
+  const { changeSet, point, services } = pass
+  const isWaiting = services.some((it) => awaitsBackend(changeSet, point, it))
+  const isDue = !isWaiting || pass.hasLasted(Math.max(...services.map(deadlineMs)))
+  return isDue ? inPhase(point, 'restored', changeSet.nowMs) : point
+}
+
+/** Keeps all tasks from the volumes, and returns whether none uses them any more. */
+function quietVolumes(pass: OwnerPass): boolean {
+  if (!stopTasks(pass, { isBackendStopped: true })) return false
+  holdVolumes(pass)
+  return areVolumesUnused(pass)
 }
 
 /** Lists the other restore points that give way, because a home has found that the rollback fits only without them. */
-function findCrowdingPoints(pass: OwnerPass): string[] {
+function findCrowdingPoints(pass: OwnerPass): [string, RestorePoint][] {
   const cramped = pass.point.Volumes.filter(({ ID, Home }) =>
     pass.reportOf(Home)?.withoutRoom?.includes(ID),
   ).map(({ ID }) => ID)
-  return restorePointsOf(pass.changeSet.catalog)
-    .filter(
-      ([, { Phase, Volumes }]) =>
-        Phase === 'ready' && Volumes.some(({ ID }) => cramped.includes(ID)),
-    )
-    .map(([id]) => id)
+  return restorePointsOf(pass.changeSet.catalog).filter(
+    ([, { Phase, Volumes }]) => Phase === 'ready' && Volumes.some(({ ID }) => cramped.includes(ID)),
+  )
 }
 
 /** Finds what ends a rollback that has changed nothing yet. */

@@ -30,7 +30,7 @@ function newCluster(): FakeCluster {
 
 test('a paused release is an error with the command for the code, and then that with data', () => {
   const shop = new Shop()
-  shop.submit({ web: 'v1' })
+  shop.startRelease({ web: 'v1' })
   shop.wait(60_000)
   shop.startRelease({ web: 'bad' })
   shop.converge()

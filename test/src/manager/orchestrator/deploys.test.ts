@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { dependsOnLabel } from '#model/dependencies.ts'
 import { readSet } from '#model/releases/rollback-target.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
+import { volumesNamed } from '#model/volumes/volume.ts'
 import { volumeMount } from '../homes/home-cluster.ts'
 import { after, Labels, Shop } from './shop.ts'
 
@@ -217,10 +218,13 @@ test('a second failed deploy starts no old code, and every target is still the l
   shop.startRelease({ web: 'bad', worker: 'v2' })
   shop.wait(6000)
   shop.answer({ web: 'other' })
+  const first = shop.point.Id
   shop.startRelease({ web: 'bad2', worker: 'v3' })
   shop.wait(6000)
-  shop.answer()
-  assert.match(shop.service('web').body.Deploy?.Obstacle ?? '', /an earlier deploy/)
+  const { Comparison } = shop.service('web').body.Deploy ?? {}
+  assert.equal(Comparison?.RestorePoint, first, 'the data is compared with that of the old code')
+  shop.answer({ web: 'other' })
+  assert.match(shop.service('web').body.Deploy?.Obstacle ?? '', /uploads has changed/)
 
   const before = readSet(shop.catalog, shop.newest, 'Before')
   for (const name of ['web', 'worker']) {
@@ -347,3 +351,68 @@ test('a rollback starts a service after the one that it depends on', () => {
   shop.wait(1000)
   assert.deepEqual(shop.started, ['api db', ...former])
 })
+
+test('a paused release names the changed files, as plain words', () => {
+  const shop = new Shop()
+  shop.startRelease({ web: 'bad' })
+  shop.converge()
+  shop.answerOnce({ web: 'other' }, ['uploads/app.log', 'uploads/`rm -r`'])
+  const { Obstacle } = shop.newest.Services.find(({ Name }) => Name === 'web') ?? {}
+  assert.match(Obstacle ?? '', /stopped \(uploads\/app\.log, uploads\/\?rm\?-r\?\)$/)
+})
+
+test('a hot fix that fails goes back if the data is as the last good version has left it', () => {
+  const shop = new Shop()
+  shop.startRelease({ web: 'bad' })
+  shop.converge()
+  shop.answer({ web: null })
+  assert.equal(shop.newest.State, 'paused')
+
+  shop.startRelease({ web: 'bad2' })
+  shop.wait(6000)
+  shop.answer()
+  shop.wait(10_000)
+  assert.deepEqual([shop.newest.State, shop.started], ['went back', ['db db', 'web db']])
+})
+
+for (const [change, state] of [
+  ['', 'went back'],
+  ['other', 'paused'],
+] as const) {
+  test(`data without a copy is compared by its listing, and the release then ${state}`, () => {
+    const shop = new Shop()
+    shop.submit({ web: 'bad' })
+    shop.converge()
+    const [{ id: ID } = assert.fail()] = volumesNamed(shop.catalog, 'uploads')
+    const { Volumes, Listed } = shop.service('web').body.Deploy?.Comparison ?? {}
+    assert.deepEqual([Volumes, Listed, shop.started], [[], [{ ID }], ['db db']])
+
+    shop.answerOnce()
+    shop.answer({ web: change })
+    shop.wait(10_000)
+    assert.equal(shop.newest.State, state)
+  })
+}
+
+for (const hasProgramRun of [false, true]) {
+  test(`without a digest, a release ${hasProgramRun ? 'pauses once its program has run' : 'goes back if its program has not started'}`, () => {
+    const shop = new Shop()
+    shop.slowImages.add('misspelt')
+    shop.submit({ web: 'misspelt' })
+    shop.wait(10_000)
+    assert.equal(shop.service('web').body.Deploy?.Digest, null)
+
+    const { id } = shop.site
+    shop.report(shop.site, 'failed')
+    const {
+      node,
+      record: { errCode, ...record },
+    } = shop.records.get(id) ?? assert.fail()
+    shop.records.set(id, {
+      node,
+      record: { ...record, ...(hasProgramRun && errCode && { errCode }) },
+    })
+    shop.wait(10_000)
+    assert.equal(shop.newest.State, hasProgramRun ? 'paused' : 'went back')
+  })
+}

@@ -2,9 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { beginForService } from '#api/services/begin-restore-point.ts'
 import { imagesOfSetAside } from '#model/backup/image-sets.ts'
-import { checkDataRollbacks } from '#model/diagnosis/restore-point-rules.ts'
+import {
+  checkDataRollbacks,
+  checkSparedRestorePoints,
+} from '#model/diagnosis/restore-point-rules.ts'
 import { dependsOnLabel } from '#model/dependencies.ts'
-import { chooseStackRestorePoint } from '#model/releases/rollback-target.ts'
+import { findWayBack } from '#model/releases/way-back.ts'
+import { withStopped } from '#model/service.ts'
 import { restorePointOf, restorePointsOf } from '#model/volumes/restore-point.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
@@ -125,7 +129,7 @@ test('after two failed deploys, a rollback takes the restore point of the versio
   shop.startRelease({ web: 'bad2', db: 'v3' })
   shop.wait(60_000)
   assert.notEqual(shop.point.Id, Id)
-  assert.equal(chooseStackRestorePoint(shop.catalog, 'shop')?.Id, Id)
+  assert.equal(findWayBack(shop.catalog, 'shop')?.point.Id, Id)
 
   shop.addService('worker', { Labels })
   shop.converge()
@@ -160,7 +164,7 @@ test('every deploy makes a restore point; three stay, and the target of a rollba
     failing.wait(60_000)
   }
   assert.equal(idsOf(failing).length, 3)
-  assert.equal(chooseStackRestorePoint(failing.catalog, 'shop')?.Id, Id)
+  assert.equal(findWayBack(failing.catalog, 'shop')?.point.Id, Id)
 })
 
 for (const [RestorePoint, outcome] of [
@@ -176,6 +180,7 @@ for (const [RestorePoint, outcome] of [
     late.finish('finishing', { b: { error: 'too slow' } })
     silent.wait(5 * 60_000)
 
+    for (const shop of shops) shop.answer()
     for (const { point, started } of shops) assert.deepEqual([point.Phase, started], outcome)
   })
 }
@@ -190,7 +195,7 @@ test('a restore of one volume leaves the restore points as copies, which no roll
     restorePointsOf(shop.catalog).map(([id]) => id),
     [`shop/${Id}`],
   )
-  assert.equal(chooseStackRestorePoint(shop.catalog, 'shop'), undefined)
+  assert.equal(findWayBack(shop.catalog, 'shop'), undefined)
 })
 
 test('a writer that is still starting runs on, if the deploy does not replace it', () => {
@@ -347,10 +352,16 @@ test('a volume that its home cannot copy is left out', () => {
   )
 })
 
-test('a restore point goes after seven days, under disk pressure, and if its deploy starts no new code', () => {
+test('a restore point goes after seven days, on a full disk after one, and if its deploy starts no new code', () => {
   for (const end of [
     (it: Shop) => it.advance(7 * 86_400_000),
-    (it: Shop) => it.setDiskPressure('b', 'critical'),
+    (it: Shop) => {
+      it.setDiskPressure('b', 'critical')
+      it.wait(23 * 3_600_000)
+      assert.equal(it.point.Phase, 'ready')
+      it.wait(3_600_000)
+      assert.equal(it.newest.HasLostRestorePoint, true)
+    },
   ]) {
     const shop = new Shop()
     shop.startRelease({ web: 'v2' })
@@ -402,4 +413,60 @@ test('a rollback stops a worker before the site that it depends on, and the data
     shop.runAgents()
   }
   assert.deepEqual(stopped, ['worker', 'web', 'api', 'db'])
+})
+
+test('a full disk spares the restore point of a paused release, and the doctor names its size', () => {
+  const shop = new Shop()
+  shop.setDiskPressure('a', 'critical')
+  shop.release({ web: 'bad' })
+  shop.finish('copying', { a: { bytes: 3e6 }, b: { bytes: 2e6 } })
+  shop.finish('finishing')
+  shop.answer({ web: 'other' })
+  shop.wait(6 * 86_400_000)
+  assert.deepEqual([shop.newest.State, shop.point.Phase], ['paused', 'ready'])
+
+  const [{ what = '', hint = '' } = {}] = checkSparedRestorePoints(shop.view)
+  assert.match(what, /^stack shop keeps a restore point of 4.768MiB on a full disk/)
+  assert.match(hint, new RegExp(`meshctl volume rm \\w+@\\w/restore-point/${shop.point.Id}`))
+})
+
+/** Returns a shop whose site is in a crash loop. */
+function failingShop(): Shop {
+  const shop = new Shop()
+  shop.failingImages.add('db')
+  shop.report(shop.site, 'failed')
+  for (let round = 0; round < 3; round++) shop.wait(6000)
+  return shop
+}
+
+test('no restore point holds up the deploy of a failing site, for lack of time or room or for an error', () => {
+  const shops = [failingShop(), failingShop(), failingShop(), failingShop()] as const
+  for (const shop of shops) shop.release({ web: 'v2' })
+  const [silent, cramped, broken, busy] = shops
+  const refused = Object.fromEntries(cramped.point.Volumes.map(({ ID }) => [ID, 'no room']))
+  const lack = { refused, withoutRoom: Object.keys(refused) }
+  cramped.finish('copying', { a: lack, b: lack })
+  broken.finish('copying', { b: { error: 'input/output error' } })
+  busy.finish('copying')
+  busy.finish('finishing', { b: { step: 0, begunStep: busy.point.Step } })
+
+  for (const shop of [silent, cramped, broken, busy]) {
+    shop.answer()
+    shop.wait(15_000)
+    assert.deepEqual([shop.point.Phase, shop.started], ['skipped', ['db db', 'web v2']])
+  }
+})
+
+test('a stopped site and a failing database are no outage', () => {
+  const stopped = new Shop()
+  stopped.patchSpec('web', withStopped(stopped.service('web').body.Spec, true))
+  const other = new Shop()
+  other.failingImages.add('db')
+  other.report(other.tasksOf('db')[0] ?? assert.fail(), 'failed')
+
+  for (const shop of [stopped, other]) {
+    shop.wait(6000)
+    shop.release({ db: 'v2' })
+    assert.deepEqual([shop.point.IsRequired, shop.point.HasOutage], [true, undefined])
+  }
 })

@@ -4,6 +4,7 @@ import type { ReleaseWrite } from '#api/releases/access.ts'
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { ServiceDependency } from '#model/dependencies.ts'
 import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
+import { nodesOf } from '#model/node.ts'
 import type { ClusterView, RestorePointRecord } from '#model/observed.ts'
 import { releaseIdOf, releasesOf, type Release } from '#model/releases/release.ts'
 import type { RollbackChoice } from '#model/releases/rollback-target.ts'
@@ -129,12 +130,13 @@ export class Shop extends HomeCluster {
   }
 
   /** Answers the comparisons that are asked now, by the names of their services. The default is no difference. */
-  answerOnce(digests: Readonly<Record<string, string | null>> = {}): void {
+  answerOnce(digests: Readonly<Record<string, string | null>> = {}, changed: string[] = []): void {
     for (const { id, name, body } of comparedMembersOf(this.catalog)) {
       const step = body.Deploy.Comparison?.Step ?? 0
       const { [name]: digest = '' } = digests
-      const report = digest === null ? { error: 'unreadable' } : { digest }
-      for (const node of homesOf(this.point)) this.#report(node, id, { step, ...report })
+      const report =
+        digest === null ? { error: 'unreadable' } : { digest, listing: 'list', changed }
+      for (const { id: node } of nodesOf(this.catalog)) this.#report(node, id, { step, ...report })
     }
     this.converge()
   }

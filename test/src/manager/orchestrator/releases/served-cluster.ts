@@ -31,7 +31,8 @@ export class ServedCluster extends HomeCluster {
     const { catalog, observed } = super.view
     const copies = restorePointsOf(catalog).map(([, it]) => [it.Id, { step: it.Step }] as const)
     const comparisons = comparedMembersOf(catalog).map(
-      ({ id, body }) => [id, { step: body.Deploy.Comparison?.Step ?? 0, digest: '' }] as const,
+      ({ id, body }) =>
+        [id, { step: body.Deploy.Comparison?.Step ?? 0, digest: '', listing: 'list' }] as const,
     )
     const reports = new Map([...copies, ...comparisons])
     const restorePoints = new Map(nodesOf(catalog).map(({ id }) => [id, reports]))
