@@ -5,7 +5,7 @@ import type { Service, ServiceSpec } from '../docker.ts'
 import { registryOfImage } from '../formats/registry-auth.ts'
 import { isStopped } from '../labels/service-labels.ts'
 import { dataById, versionsOf } from '../secrets/data-object.ts'
-import { mapReferences } from '../secrets/data-reference.ts'
+import { mapReferences, referencesOf } from '../secrets/data-reference.ts'
 import {
   rollbackSpecOf,
   stackOfService,
@@ -81,11 +81,12 @@ export function readCarried(
   const rotated = mapReferences(stored.Spec, (kind, _name, id) => {
     const version = dataById(catalog, kind, id)
     const [current] = version ? versionsOf(catalog, version) : []
-    const isRotated =
-      current !== undefined &&
-      current.object.version > release.Index &&
-      !release.Staged?.some(({ ID }) => ID === current.id)
-    return { id: isRotated ? current.id : id }
+    if (!version || !current || release.Staged?.some(({ ID }) => ID === current.id)) return { id }
+
+    // A rotation that began before the release may have reached the service only since.
+    const hasArrived =
+      entry.ByHand?.Versions?.includes(current.id) && current.body.Revision > version.body.Revision
+    return { id: current.object.version > release.Index || hasArrived ? current.id : id }
   })
 
   const { Replicas, IsStopped } = entry.ByHand ?? {}
@@ -136,10 +137,23 @@ export function noteChangeByHand(
   const entry = release.Services.find(({ Name }) => Name === before.name)
   if (entry === undefined) return []
 
-  const ByHand = { ...entry.ByHand, ...changeOf(before.body, next) }
+  const Versions = givenVersionsOf(entry, before.body.Spec, next?.Spec ?? before.body.Spec)
+  const ByHand = {
+    ...entry.ByHand,
+    ...changeOf(before.body, next),
+    ...(Versions.length > 0 && { Versions }),
+  }
   const Services = release.Services.map((it) => (it === entry ? { ...entry, ByHand } : it))
   const isDecided = release.State === 'paused' && ByHand.IsKept && entry.Outcome === 'paused'
   return [putRelease(catalog, { ...release, Services, ...(isDecided && { State: 'failed' }) })]
+}
+
+/** Lists the versions of secrets and configs in a service's next spec that a person has given it. */
+function givenVersionsOf({ ByHand }: ReleaseEntry, from: ServiceSpec, to: ServiceSpec): string[] {
+  const idsOf = ({ TaskTemplate }: ServiceSpec): string[] =>
+    referencesOf(TaskTemplate.ContainerSpec).map(({ id }) => id)
+  const former = idsOf(from)
+  return idsOf(to).filter((id) => !former.includes(id) || ByHand?.Versions?.includes(id))
 }
 
 function changeOf({ Spec, Deploy, Inactive }: Service, next: Service | null): ChangeByHand {

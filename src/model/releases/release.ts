@@ -43,6 +43,8 @@ export interface ReleaseCause {
 export interface ChangeByHand {
   readonly Replicas?: number
   readonly IsStopped?: boolean
+  /** The ids of the versions of secrets and configs that a rotation has given it. */
+  readonly Versions?: readonly string[]
   /** The change does not carry over. The release has failed, and leaves the service alone. */
   readonly IsKept?: true
 }

@@ -214,6 +214,21 @@ for (const name of ['api', 'blog', 'worker']) {
       if (state === 'failed') assert.deepEqual(app.apps, whole)
     })
 
+    test(`a rotation that began earlier and reaches ${name} carries over into "${outcome}"`, () => {
+      const app = new App([])
+      const Secrets = [app.putSecret('key')]
+      app.succeed(filesOf(...['api', 'blog', 'worker'].map((it) => specOf(it, 'v1', { Secrets }))))
+      const rotated = app.putSecret('key', 'new')
+      const terms = { blog: after('api'), worker: after('blog') }
+      app.submit({ api: 'v2', blog: 'slow', worker: 'v2' }, { terms })
+      app.wait(10_000)
+
+      app.moveToSecret(name, rotated)
+      app.converge()
+      app.endSlow(state)
+      assert.deepEqual([app.outcome, app.secretOf(name)], [outcome, rotated.SecretID])
+    })
+
     if (name === 'blog') continue
     test(`a stop of ${name} carries over into "${outcome}"`, () => {
       const app = openApp()
