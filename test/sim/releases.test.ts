@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { failedSeeds, firstSeed, recordFailedSeed } from '../support/failed-seeds.ts'
 import { ReleaseSearch, simulateReleases } from './releases/simulation.ts'
 
-const seeds = Number(process.env['MESH_SIM_RELEASE_SEEDS'] ?? 4)
+const seeds = Number(process.env['MESH_SIM_RELEASE_SEEDS'] ?? 5)
 
 test('a stack is one set of one release after deploys, rollbacks, changes by hand and faults', async () => {
   const search = new ReleaseSearch({ firstSeed, seeds, cpuSeconds: Infinity, failuresWanted: 1 })
@@ -25,6 +25,7 @@ test('a stack is one set of one release after deploys, rollbacks, changes by han
   ]) {
     assert.ok(ends.has(end), `no ${end}`)
   }
+  assert.ok(new Map(search.faults.entries()).has('large release'), 'no large release')
   assert.ok(search.elections > seeds * 2, `${search.elections} elections`)
 })
 

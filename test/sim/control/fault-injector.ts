@@ -60,6 +60,7 @@ export class FaultInjector {
     this.#repairs.clear()
     const { raft, connectivity } = this.#world
     raft.lossPercent = 0
+    this.#world.copyFailurePercent = 0
     connectivity.mendLink()
     connectivity.heal()
   }

@@ -59,6 +59,7 @@ interface MachineEnvironment {
   readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
   readonly report: ReportViolation
+  readonly copyFailurePercent: number
   readonly onTransferStep: (step: TransferStep) => boolean
 }
 
@@ -309,7 +310,8 @@ export class ControlMachine {
     })
     const publish = (key: string, value: Json | null): void => gossip.publish(id, key, value)
     performBackups({ ...daemon, clock, random, publish })
-    if (hasStacks) performRestorePoints({ ...daemon, clock, random, publish })
+    const failsToCopy = (): boolean => random.below(100) < this.#world.copyFailurePercent
+    if (hasStacks) performRestorePoints({ ...daemon, clock, random, publish, failsToCopy })
     await agent.start()
     agent.status.setIngress({ ingressReady: true, ingressEngine: 'epoll', portConflicts: {} })
     const barrier = (): Promise<void> => raft.barrier(id)

@@ -17,6 +17,7 @@ interface SimulatedRestorePointsDeps {
   readonly clock: Clock
   readonly random: Random
   readonly publish: (key: string, value: Json | null) => void
+  readonly failsToCopy: () => boolean
 }
 
 /** A phase of a restore point, or the comparison for a service. */
@@ -27,7 +28,7 @@ interface Request {
 
 const periodMs = 500
 
-/** Answers each request after a while. One copy in twenty fails, and one comparison in five finds a change. */
+/** Answers each request after a while. One comparison in five finds a change. */
 export function performRestorePoints(deps: SimulatedRestorePointsDeps): void {
   const { id, view, clock, random, publish } = deps
   /** By the id of the request: the step that has been answered. */
@@ -46,7 +47,7 @@ export function performRestorePoints(deps: SimulatedRestorePointsDeps): void {
         digest: random.below(5) === 0 ? `changed at ${step}` : '',
         listing: 'list',
       }
-      const copy = random.below(20) === 0 ? { error: 'input/output error' } : {}
+      const copy = deps.failsToCopy() ? { error: 'input/output error' } : {}
       answered.set(key, step)
       publish(`restore-point/${key}`, { step, ...(isComparison ? comparison : copy) })
     }

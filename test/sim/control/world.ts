@@ -46,6 +46,8 @@ export class ControlWorld {
   readonly membership: SimulatedMembership
   readonly raft: SimulatedRaft
   readonly machines: readonly ControlMachine[]
+  /** How many steps of restore points fail at their homes. */
+  copyFailurePercent = 5
   /** Called as a destination begins a step. False fails the transfer. */
   onTransferStep: (step: TransferStep) => boolean = () => this.random.below(30) > 0
 

@@ -321,7 +321,10 @@ export class ReleaseChecker {
       handedOut.length > 0 && !isOvertaken ? handedOut : [inSet[part], ...handedOut]
     for (const { readIndex, index, state } of this.#otherWrites.get(name) ?? []) {
       if (index <= release.Index || !(part in state)) continue
-      allowed = readIndex >= storedIndex ? [state[part]] : [...allowed, state[part]]
+      // The release's own version of a secret is later than that of a rotation that began before it.
+      const isOutdated = handedOut.length > 0 && !rotated.includes(state.secret ?? '')
+      const isLater = readIndex >= storedIndex && !isOutdated
+      allowed = isLater ? [state[part]] : [...allowed, state[part]]
     }
     // An interrupted rotation may have reached only some services.
     return [...allowed, ...rotated]

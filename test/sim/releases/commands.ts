@@ -182,6 +182,7 @@ export class Command {
   }
 
   async #store(transactions: readonly (readonly Change[])[], intent: Intent): Promise<boolean> {
+    if (transactions.length > 1) this.#world.eventCounts.count('large release')
     for (const [at, changes] of transactions.entries()) {
       const what = at === 0 ? 'a release' : 'the rest of a large release'
       if (!(await this.#write(changes, what, intent))) return false

@@ -41,6 +41,9 @@ const changesByHand = [
   'service rm',
 ] as const
 
+/** How many commands end after one of their first writes, if they make more. */
+const interruptedPercent = 25
+
 /** Longest wait of a patient operator for the end of a release. */
 const maxPatienceMs = 60_000
 
@@ -140,7 +143,10 @@ export class StackOperator {
     const { random } = this.#world
     this.#last = { files, prunes }
     const buildMs = random.below(2000)
-    this.#run((command) => command.deploy(loadStack(files), prunes, buildMs))
+    // Only large files can be interrupted within their release, and they are rare.
+    const isLarge = files.services.some(({ role }) => role === 'bulk')
+    const deploy = (command: Command) => command.deploy(loadStack(files), prunes, buildMs)
+    this.#run(deploy, isLarge ? 60 : interruptedPercent)
   }
 
   #changeByHand({ name, body, mesh }: ServiceView): void {
@@ -182,10 +188,10 @@ export class StackOperator {
     }
   }
 
-  #run(act: (command: Command) => Promise<void>): void {
+  #run(act: (command: Command) => Promise<void>, percent = interruptedPercent): void {
     const { random } = this.#world
-    const isInterrupted = !this.#isStopped && random.below(5) === 0
-    const maxWrites = isInterrupted ? 1 + random.below(2) : Infinity
+    const isInterrupted = !this.#isStopped && random.below(100) < percent
+    const maxWrites = isInterrupted ? 1 + random.below(3) : Infinity
     const name = `operator ${this.stack} ${this.#commands++}`
     void new Command(this.#world, this.#checker, name, maxWrites).run(act)
   }

@@ -46,7 +46,7 @@ const edits = [
 ] as const
 
 /** Three new services with this much environment need more than one transaction. */
-const bulkBytes = 400_000
+const bulkEnv = Array.from({ length: 12 }, (_, at) => `V${at}=${'x'.repeat(30_000)}`)
 const maxServices = 7
 
 const isJobRole = (role: Role): boolean => role === 'migrate' || role === 'cron'
@@ -246,6 +246,6 @@ export function loadStack(files: StackFiles): Stack {
 function withBulk(service: StackService): StackService {
   const { Name, TaskTemplate } = service.spec
   if (!Name.includes('_bulk')) return service
-  const ContainerSpec = { ...TaskTemplate.ContainerSpec, Env: [`BULK=${'x'.repeat(bulkBytes)}`] }
+  const ContainerSpec = { ...TaskTemplate.ContainerSpec, Env: bulkEnv }
   return { ...service, spec: { ...service.spec, TaskTemplate: { ...TaskTemplate, ContainerSpec } } }
 }
