@@ -49,10 +49,15 @@ test('only the documented fields are free', () => {
   )
 })
 
-test("only the image's label and the deploy's mark are free", () => {
+test("only the image's label is free", () => {
   const labels = [...labelTable.keys(), namespaceLabel, 'traefik.enable', imageLabel, deployLabel]
   const free = labels.filter((label) => isTakenOver({ ...stored, Labels: { [label]: '1' } }))
-  assert.deepEqual(free, [imageLabel, deployLabel])
+  assert.deepEqual(free, [imageLabel])
+})
+
+test("another release's number is no change, so a releaser may roll back", () => {
+  const earlier = { ...stored, Labels: { ...stored.Labels, [deployLabel]: '7' } }
+  assert.deepEqual(changedFixedFields(stored, earlier), [])
 })
 
 test('an image keeps its repository, and an image id cannot change', () => {
