@@ -74,15 +74,24 @@ export function hasProved(changeSet: ChangeSet, service: ServiceView): boolean {
   if (service.updateStatus?.State.endsWith('completed')) return true
   const running = slotTasksOf(changeSet, service).filter(({ hasEnded }) => !hasEnded)
   const sinceMs = Math.max(0, ...running.map((task) => runningAtMs(task) ?? task.createdAtMs))
-  return hasLasted(changeSet, sinceMs, service.rollout.monitorMs)
+  return hasLasted(changeSet, service, sinceMs, service.rollout.monitorMs)
 }
 
 /** Whether `limitMs` have passed since a time. Otherwise it asks for a pass when they will have. */
-export function hasLasted(changeSet: ChangeSet, sinceMs: number, limitMs: number): boolean {
+export function hasLasted(
+  changeSet: ChangeSet,
+  service: ServiceView,
+  sinceMs: number,
+  limitMs: number,
+): boolean {
   const { nowMs, leadsSinceMs } = changeSet
   const dueAtMs = (isInFuture(sinceMs, nowMs) ? leadsSinceMs : sinceMs) + limitMs
-  if (nowMs < dueAtMs) changeSet.requeueAt(null, dueAtMs)
-  return nowMs >= dueAtMs
+  if (nowMs >= dueAtMs) return true
+
+  // A release waits also for services outside the pass, and a service also while its release is paused.
+  changeSet.requeueAt(null, dueAtMs)
+  changeSet.requeueAt(service.id, dueAtMs)
+  return false
 }
 
 /**
@@ -97,7 +106,7 @@ export function isOverdue(changeSet: ChangeSet, service: ServiceView, sinceMs: n
   const live = allTasksOf(changeSet, service).filter(isLive)
   if (live.every(({ node }) => node === null)) {
     const createdAtMs = live.length > 0 ? Math.min(...live.map((it) => it.createdAtMs)) : 0
-    return hasLasted(changeSet, Math.max(startMs, createdAtMs), maxUnplacedMs)
+    return hasLasted(changeSet, service, Math.max(startMs, createdAtMs), maxUnplacedMs)
   }
 
   // A task that fails quickly and is restarted for ever must not keep the release waiting.
@@ -112,5 +121,5 @@ export function isOverdue(changeSet: ChangeSet, service: ServiceView, sinceMs: n
   const lastStepMs = Math.max(startMs, copiedAtMs(changeSet, service), completedAtMs, ...steps)
   const stepMs =
     Math.max(deadlineMs(service), defaultUpdateDeadlineMs) + rollout.delayMs + rollout.monitorMs
-  return hasLasted(changeSet, lastStepMs, stepMs + verdictMarginMs)
+  return hasLasted(changeSet, service, lastStepMs, stepMs + verdictMarginMs)
 }

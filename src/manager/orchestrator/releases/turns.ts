@@ -119,7 +119,7 @@ function checkDependency(pass: ReleasePass, dependency: ServiceDependency): Turn
   const isStart = dependency.condition === 'service_started'
   if (state === 'failed') return dependency.isRequired && !isStart ? 'failed' : 'met'
   const sinceMs = member?.body.Deploy.TurnAtMs ?? pass.release.AtMs
-  const hasWaitedEnough = (): boolean => hasLasted(pass.changeSet, sinceMs, maxStartWaitMs)
+  const hasWaitedEnough = (): boolean => hasLasted(pass.changeSet, service, sinceMs, maxStartWaitMs)
   return state === 'waiting' && isStart && hasWaitedEnough() ? 'met' : state
 }
 
