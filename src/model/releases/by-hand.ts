@@ -148,12 +148,13 @@ export function noteChangeByHand(
   return [putRelease(catalog, { ...release, Services, ...(isDecided && { State: 'failed' }) })]
 }
 
+const versionIdsOf = ({ TaskTemplate }: ServiceSpec): string[] =>
+  referencesOf(TaskTemplate.ContainerSpec).map(({ id }) => id)
+
 /** Lists the versions of secrets and configs in a service's next spec that a person has given it. */
 function givenVersionsOf({ ByHand }: ReleaseEntry, from: ServiceSpec, to: ServiceSpec): string[] {
-  const idsOf = ({ TaskTemplate }: ServiceSpec): string[] =>
-    referencesOf(TaskTemplate.ContainerSpec).map(({ id }) => id)
-  const former = idsOf(from)
-  return idsOf(to).filter((id) => !former.includes(id) || ByHand?.Versions?.includes(id))
+  const former = versionIdsOf(from)
+  return versionIdsOf(to).filter((id) => !former.includes(id) || ByHand?.Versions?.includes(id))
 }
 
 function changeOf({ Spec, Deploy, Inactive }: Service, next: Service | null): ChangeByHand {
