@@ -4,7 +4,7 @@ import type { ServiceDependency } from '#model/dependencies.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 import { isJob } from '#model/jobs/job.ts'
 import type { ReleasedService } from '#model/releases/release-spec.ts'
-import { hasTurn, type Release } from '#model/releases/release.ts'
+import { hasTurn, isUnfinished, releaseIdOf, type Release } from '#model/releases/release.ts'
 import type { RequestedService } from '#model/responses/releases.ts'
 import { deployLabel, servicesInStack, type ServiceView } from '#model/service.ts'
 import { specChanges } from '#model/spec-changes.ts'
@@ -47,9 +47,15 @@ export function draftDeploy(
   }
 
   const others = [...present.values()].filter(({ name }) => !own.has(name))
-  for (const { name, body } of others) {
+  for (const service of others) {
+    const { name, body } = service
     if (pruned.includes(name) || body.Inactive !== undefined) continue
-    own.set(name, { Spec: body.Spec, Dependencies: presentDependenciesOf(catalog, newest, name) })
+    const Dependencies = presentDependenciesOf(catalog, newest, name)
+    own.set(name, {
+      Spec: body.Spec,
+      Dependencies,
+      ...takenOverTermsOf(service, newest, Dependencies),
+    })
   }
   const removed = others.filter(({ name }) => pruned.includes(name))
   return { own, before, leftOut: new Map(removed.map(({ name }) => [name, 'remove'])) }
@@ -80,9 +86,24 @@ function isUnsettled(
   return before.Spec !== body.Spec && specChanges(before.Spec, body.Spec).length > 0
 }
 
+/** Returns the terms of a service outside the files whose turn has come in a release that this one replaces. */
+function takenOverTermsOf(
+  service: ServiceView,
+  newest: Release | undefined,
+  Dependencies: readonly ServiceDependency[],
+): Partial<DraftedService> {
+  const { ID, HasFailureAction } = service.body.Deploy ?? {}
+  if (newest === undefined || !isUnfinished(newest) || ID !== releaseIdOf(newest)) return {}
+  return {
+    Action: 'update',
+    ...orderOf({ Dependencies }, service),
+    ...(HasFailureAction && { HasFailureAction }),
+  }
+}
+
 /** Returns what a service waits for. One that has stopped for a job of a replaced release goes on waiting for that. */
 function orderOf(
-  { Dependencies, StopsBefore }: RequestedService,
+  { Dependencies, StopsBefore }: Pick<RequestedService, 'Dependencies' | 'StopsBefore'>,
   service: ServiceView | undefined,
 ): Pick<DraftedService, 'Dependencies' | 'StopsBefore'> {
   const earlier = service?.body.Deploy

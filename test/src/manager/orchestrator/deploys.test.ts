@@ -416,3 +416,19 @@ for (const hasProgramRun of [false, true]) {
     assert.equal(shop.newest.State, hasProgramRun ? 'paused' : 'went back')
   })
 }
+
+test('a deploy judges a service outside its files that a replaced release has begun to update', () => {
+  const shop = shopWithWorker([])
+  shop.slowImages.add('slow')
+  shop.submit({ worker: 'slow' })
+  shop.converge()
+  shop.startRelease({ web: 'v2' })
+  shop.wait(10_000)
+  assert.deepEqual(shop.states, { web: 'completed', worker: 'updating' })
+
+  shop.report(shop.tasksOf('worker').at(-1) ?? assert.fail(), 'failed')
+  shop.converge()
+  shop.answer()
+  shop.wait(10_000)
+  assert.deepEqual([shop.newest.State, shop.started], ['went back', former])
+})
