@@ -1,5 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { restorePointsOf, storeRestorePoint } from '#model/volumes/restore-point.ts'
+import { volumesOf } from '#model/volumes/volume.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { succeeded } from '#test/support/meshctl.ts'
@@ -216,4 +218,37 @@ test('the name of a node takes neither the live copy nor folders with different 
     assert.equal((await cluster.meshctl('volume', 'rm', `v1@n2/${folder}`)).code, 3)
   }
   assert.deepEqual(cluster.names, [['v1'], ['v1'], []])
+})
+
+test('a restore point is removed by the name under which a volume lists it', async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(0, 'v1')
+  cluster.addHome(0, 'v2')
+  const { mesh } = cluster.api
+  const Volumes = volumesOf(mesh.view().catalog).map(({ id: ID, name: Name, epoch: Epoch }) => ({
+    ID,
+    Name,
+    Epoch,
+    Home: cluster.id(0),
+  }))
+  const point = {
+    Id: 'abc',
+    Stack: 's',
+    Index: 1,
+    Specs: {},
+    Volumes,
+    Omitted: [],
+    Step: 1,
+    StepAtMs: 0,
+  }
+  const store = (Phase: 'ready' | 'checking') =>
+    mesh.apply([storeRestorePoint(mesh.view().catalog, 's', { ...point, Phase }) ?? assert.fail()])
+  const remove = (id: string) => cluster.meshctl('volume', 'rm', `v1@n1/restore-point/${id}`)
+
+  store('checking')
+  assert.equal((await remove('abc')).code, 4)
+  store('ready')
+  assert.equal((await remove('other')).code, 3)
+  assert.match((await succeeded(remove('abc'))).err, /also gone for v2/)
+  assert.deepEqual([restorePointsOf(mesh.view().catalog), cluster.names[0]], [[], ['v1', 'v2']])
 })
