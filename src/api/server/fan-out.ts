@@ -24,6 +24,8 @@ const maxReportBytes = 8 * 1024 * 1024
 const freshMs = 1000
 /** For this long after a node has failed, no shared query waits for it. */
 const failureMemoryMs = 15_000
+/** `collect` asks a node again that has failed faster than this. That costs little, and finds a daemon that has restarted. */
+const maxQuickFailureMs = 500
 const maxSharedResults = 16
 
 interface FanOutDeps {
@@ -74,6 +76,14 @@ type QueryOutcome<Report> =
   | { readonly value: Report; readonly sentAtMs: number; readonly receivedAtMs: number }
   | { readonly error: string; readonly isSlow?: true }
 
+/** A node's last failed query. */
+interface Failure {
+  readonly error: string
+  readonly atMs: number
+  readonly isQuick: boolean
+  isRetrying: boolean
+}
+
 /** The reports of the nodes that responded, and the other nodes. */
 export interface NodeReports<Report> {
   readonly reports: ReadonlyMap<NodeId, Report>
@@ -86,7 +96,7 @@ export class FanOut {
   readonly #shared = new QuickLRU<string, { result: Promise<unknown>; staleAtMs: number }>({
     maxSize: maxSharedResults,
   })
-  readonly #failures = new Map<NodeId, { error: string; atMs: number; isRetrying: boolean }>()
+  readonly #failures = new Map<NodeId, Failure>()
 
   constructor(deps: FanOutDeps) {
     this.#deps = deps
@@ -110,7 +120,7 @@ export class FanOut {
     if (shared !== undefined && clock.monotonicMs() < shared.staleAtMs) {
       return shared.result as Promise<Result>
     }
-    const result = this.collect(query)
+    const result = this.#collect(query)
       .then(merge)
       .finally(() => (entry.staleAtMs = clock.monotonicMs() + freshMs))
     const entry = { result, staleAtMs: Infinity }
@@ -175,7 +185,12 @@ export class FanOut {
    * Queries all nodes once, and returns their reports and the nodes that gave none. Like
    * `queryShared`, it waits for a silent node only once.
    */
-  async collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
+  collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
+    for (const [id, { isQuick }] of this.#failures) if (isQuick) this.#failures.delete(id)
+    return this.#collect(query)
+  }
+
+  async #collect<Report>(query: NodeQuery<Report>): Promise<NodeReports<Report>> {
     const nowMs = this.#deps.clock.monotonicMs()
     for (const [id, { atMs }] of this.#failures) {
       if (nowMs - atMs > failureMemoryMs) this.#failures.delete(id)
@@ -194,9 +209,12 @@ export class FanOut {
     const presence = presenceOf(view().observed, id)
     if (presence === 'dead' || presence === 'left') return { error: 'is down' }
     const send = async (): Promise<QueryOutcome<Report>> => {
+      const sentAtMs = clock.monotonicMs()
       const outcome = await this.queryRemote(id, query)
+      const atMs = clock.monotonicMs()
+      const isQuick = atMs - sentAtMs < maxQuickFailureMs
       if ('value' in outcome) this.#failures.delete(id)
-      else this.#failures.set(id, { ...outcome, atMs: clock.monotonicMs(), isRetrying: false })
+      else this.#failures.set(id, { ...outcome, atMs, isQuick, isRetrying: false })
       return outcome
     }
     const failure = this.#failures.get(id)

@@ -71,3 +71,35 @@ test('a query waits its whole time for a node that is alive, and 3 s for one tha
     { error: 'cannot be reached: no response within 3 s' },
   ])
 })
+
+test('a node that has failed at once is asked again, and a silent one is waited for only once', async () => {
+  let behavior: 'reset' | 'answer' | 'silent' = 'reset'
+  await using server = createServer(({ socket }, res) => {
+    if (behavior === 'reset') socket.destroy()
+    else if (behavior === 'answer') res.end('{}')
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  using scope = new DisposableStack()
+  scope.defer(() => server.closeAllConnections())
+  const target = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  const dial = () => ({ target, agent: new Agent() })
+  const clock = new FakeClock()
+  const cluster = new FakeCluster()
+  const id = cluster.addNode('n2')
+  const deps = { node: new FakeMesh(clock), view: () => cluster.view, clock }
+  const fanOut = new FanOut({ ...deps, dialApi: dial, dialStream: dial })
+  const hasReport = async (): Promise<boolean> => {
+    const query = { path: '/mesh/doctor/self', schema: z.unknown(), only: id } as const
+    return (await fanOut.collect({ ...query, local: () => null })).reports.has(id)
+  }
+
+  assert.equal(await hasReport(), false)
+  behavior = 'answer'
+  assert.equal(await hasReport(), true)
+
+  behavior = 'silent'
+  const first = hasReport()
+  await once(server, 'request')
+  await clock.run(4000)
+  assert.deepEqual([await first, await hasReport()], [false, false])
+})
