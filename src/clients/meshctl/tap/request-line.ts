@@ -18,13 +18,21 @@ export function formatElapsed(ms: number): string {
   return `${ms.toFixed(ms < 10 ? 1 : 0)}ms`
 }
 
+/** Formats a time as `15:04:05`, or as `2026-01-02T15:04:05`, which `--since` and `--until` accept. */
+function formatLocalTime(time: Date, hasDate: boolean): string {
+  const local = new Date(time.getTime() - time.getTimezoneOffset() * 60_000)
+  return local.toISOString().slice(hasDate ? 0 : 11, 19)
+}
+
 /**
  * Formats a request as one line, with its local time. The line says who answered and what was unusual,
  * so that an ordinary request fits a terminal. `--format` has the other fields.
+ *
+ * @param hasDateAndId - For a look-up, whose requests may be days old.
  */
-export function formatRequest(request: TappedRequest, showsId = false): string {
+export function formatRequest(request: TappedRequest, hasDateAndId = false): string {
   const { Status, Method, Host, Path, Task, Reason, Retries, SlowestGuard } = request
-  const time = new Date(request.Time).toTimeString().slice(0, 8)
+  const time = formatLocalTime(new Date(request.Time), hasDateAndId)
   const duration = formatElapsed(request.DurationMs).padStart(6)
   const client = request.Caller || request.Client
 
@@ -34,7 +42,7 @@ export function formatRequest(request: TappedRequest, showsId = false): string {
       const guard = field === 'GuardsMs' && SlowestGuard !== '' ? `(${SlowestGuard})` : ''
       return `${name}=${formatElapsed(request[field])}${guard}`
     })
-  const isUnusual = Reason !== '' || request.IsFailed || showsId
+  const isUnusual = Reason !== '' || request.IsFailed || hasDateAndId
   const details = Object.entries({
     middleware: request.Middleware,
     reason: Reason && JSON.stringify(Reason),
@@ -43,7 +51,7 @@ export function formatRequest(request: TappedRequest, showsId = false): string {
     service: Task === '' && request.Middleware === '' ? request.Service : '',
     node: isUnusual ? request.TaskNode : '',
     via: isUnusual && request.Node !== request.TaskNode ? request.Node : '',
-    id: showsId ? request.RequestID : '',
+    id: hasDateAndId ? request.RequestID : '',
   }).flatMap(([name, value]) => (value === '' ? [] : `${name}=${value}`))
 
   const start = `${time} ${Status} ${duration} ${client} ${Method || '-'} ${Host + Path || '-'}`

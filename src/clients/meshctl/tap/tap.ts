@@ -186,8 +186,8 @@ async function printLookup(
 const without = (nodes: readonly MissingNode[], others: readonly MissingNode[]): MissingNode[] =>
   nodes.filter(({ NodeID }) => !others.some((other) => other.NodeID === NodeID))
 
-function rendererOf(format = '', showsId = false): (request: TappedRequest) => string {
-  if (format === '' || format === 'table') return (request) => formatRequest(request, showsId)
+function rendererOf(format = '', hasDateAndId = false): (request: TappedRequest) => string {
+  if (format === '' || format === 'table') return (request) => formatRequest(request, hasDateAndId)
   return format === 'json' ? JSON.stringify : parseTemplate(format).render
 }
 

@@ -295,6 +295,15 @@ test('--id prints the request once, with its task and both nodes, and exits with
   assert.match((await run('abc')).err, /invalid request id/)
 })
 
+test('a look-up prints the local date of a request, which may be days old', async () => {
+  const ageMs = 3 * 86_400_000
+  await using api = await startWithHistory(() => ({ lines: [{ ...failed, ageMs }] }))
+  const { out } = await succeeded(meshctl(api.socketPath, ['tap', '--id', id]))
+  const [time = ''] = out.split(' ')
+  assert.match(time, /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d$/)
+  assert.ok(Math.abs(Date.now() - ageMs - Date.parse(time)) < 60_000, time)
+})
+
 const ago = (seconds: number): string => String(Math.round(Date.now() / 1000) - seconds)
 
 test('--since and --until reach the nodes as ages, and select among the samples in memory too', async () => {
