@@ -62,7 +62,7 @@ export const updateOptions = (): Option[] => [
   ),
   ...booleanOptions(
     '--forget-requests',
-    'Delete the failed and slow requests that the nodes keep for `meshctl tap`, and keep none',
+    'Delete the requests that nodes keep for `meshctl tap`, and keep none until `--forget-requests=false`',
   ),
   valueOption(
     '--ping <entrypoint>',
