@@ -3,7 +3,8 @@ import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { deleteChange, getBody, newObject, putChange } from '#model/catalog-object.ts'
 import { drawTicket, stackDeployKind, type StackTicket } from '#model/cluster/stack-ticket.ts'
 import type { ApiHandler } from '../server/api-context.ts'
-import { ApiError, conflict } from '../server/api-error.ts'
+import { ApiError } from '../server/api-error.ts'
+import { outdatedClient } from '../server/release-errors.ts'
 import { sendJson } from '../server/request-context.ts'
 import { requireReleases, stackOf } from './access.ts'
 
@@ -17,14 +18,6 @@ export const getTicket: ApiHandler<'GET /mesh/releases/{}/ticket'> = async (cont
   requireReleases(catalog)
   sendJson(request, 200, drawTicket(catalog, stackOf(catalog, request), context.deps.clock.nowMs()))
 }
-
-/** 409: meshctl 1.4 would deploy or roll back a stack service by service, beside its releases. */
-export const outdatedClient = (): ApiError =>
-  conflict(
-    'this meshctl is too old to deploy or roll back a stack',
-    'since meshd 1.5, the cluster carries out a release',
-    'update meshctl',
-  )
 
 /** `GET /mesh/stacks/{name}/ticket`: stops a deploy of meshctl 1.4 before its first write. */
 export const refuseOldDeploy: ApiHandler<'GET /mesh/stacks/{}/ticket'> = () =>

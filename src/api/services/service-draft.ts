@@ -40,6 +40,7 @@ import { validateConstraint } from '#model/cluster/constraint.ts'
 import { declaresRoutes } from '#model/cluster/edge.ts'
 import { guardLabelsIn, redirectsOf } from '#model/labels/route-declarations.ts'
 import { ApiError, badRequest, conflict, notImplemented, tooLarge } from '../server/api-error.ts'
+import { inactiveError } from '../server/release-errors.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import type { Stored } from '../server/lookup.ts'
 import {
@@ -223,14 +224,6 @@ function besideRelease(current: Service, next: Service): Service {
   if (isStopOrStart(current.Spec, next.Spec)) throw inactiveError(current)
   return isStopped(next.Spec.Labels) ? asInactive(member, Inactive) : next
 }
-
-/** Returns the 409 for a request that would start an inactive service. */
-export const inactiveError = ({ Spec, Inactive }: Service): ApiError =>
-  conflict(
-    `service ${Spec.Name} is no part of what its stack runs now`,
-    Inactive,
-    'deploy the stack with that service in its files',
-  )
 
 function keepGuards(
   catalog: CatalogReader,

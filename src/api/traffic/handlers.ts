@@ -26,7 +26,7 @@ import { retryOnContention, type ApiContext, type ApiHandler } from '../server/a
 import { conflict } from '../server/api-error.ts'
 import type { ApiDeps } from '../server/deps.ts'
 import { queryFlag, sendJson, type RequestContext } from '../server/request-context.ts'
-import { inactiveError } from '../services/service-draft.ts'
+import { inactiveError } from '../server/release-errors.ts'
 import { renderTraffic } from './render-traffic.ts'
 import { storeWake } from './waker.ts'
 import { renderChanges } from './canary-changes.ts'

@@ -65,7 +65,8 @@ test('a single file is compared too', async () => {
 
 test('only the files that have changed since a time are named, and at most five', async () => {
   await using root = await mkdtempDisposable(join(tmpdir(), 'differences-'))
-  const [live, copy] = [join(root.path, 'live'), join(root.path, 'copy')]
+  const live = join(root.path, 'live')
+  const copy = join(root.path, 'copy')
   shellIn(
     root.path,
     `mkdir live; (cd live; ${tree}); cp -a live copy; echo old >live/a/b/early; sleep 0.1`,

@@ -31,7 +31,7 @@ import {
 type Part = keyof SimulatedState
 
 /** What a command means by one of its transactions. */
-export type Intent =
+export type OperatorIntent =
   | {
       readonly kind: 'deploy'
       readonly stack: Stack
@@ -76,7 +76,7 @@ export class ReleaseChecker {
   /** How many deploys and rollbacks have ended in each state. */
   readonly ends = new EventCounts()
   readonly #world: ControlWorld
-  readonly #intents = new Map<string, Intent>()
+  readonly #intents = new Map<string, OperatorIntent>()
   /** By stack and number. */
   readonly #stored = new Map<string, StoredRelease>()
   /** By the name of the service. */
@@ -89,7 +89,7 @@ export class ReleaseChecker {
     world.log.onCommit((commit) => this.#onCommit(commit))
   }
 
-  expect(request: string, intent: Intent): void {
+  expect(request: string, intent: OperatorIntent): void {
     this.#intents.set(request, intent)
   }
 
@@ -120,7 +120,7 @@ export class ReleaseChecker {
 
   #noteChangeByHand(
     { before, after }: Commit,
-    { name, part, readIndex }: Extract<Intent, { kind: 'by hand' }>,
+    { name, part, readIndex }: Extract<OperatorIntent, { kind: 'by hand' }>,
   ): void {
     const [former, service] = [before, after].map((catalog) => serviceByName(catalog, name))
     if (part === 'none') return
@@ -150,7 +150,7 @@ export class ReleaseChecker {
   }
 
   /** The current version of a secret changes only by a rotation, or once a release with it has succeeded. */
-  #onSecret({ before, after }: Commit, id: string, intent: Intent | undefined): void {
+  #onSecret({ before, after }: Commit, id: string, intent: OperatorIntent | undefined): void {
     const name = dataById(after, 'secret', id)?.name ?? ''
     const [former, current] = [before, after].map((it) => dataByName(it, 'secret', name)?.id)
     const [stack = ''] = name.split('_')
@@ -168,7 +168,7 @@ export class ReleaseChecker {
     commit: Commit,
     release: Release,
     former: Release | undefined,
-    intent: Intent | undefined,
+    intent: OperatorIntent | undefined,
   ): void {
     if (intent?.kind === 'deploy' || intent?.kind === 'rollback') {
       if (former?.Index !== release.Index) return this.#checkSets(commit, release, intent)
@@ -183,7 +183,7 @@ export class ReleaseChecker {
   #checkSets(
     { before, after }: Commit,
     release: Release,
-    intent: Extract<Intent, { beganAtMs: number }>,
+    intent: Extract<OperatorIntent, { beganAtMs: number }>,
   ): void {
     const { Stack, Number, Index } = release
     const { beganAtMs } = intent
@@ -334,7 +334,7 @@ export class ReleaseChecker {
 /** The services of the files, and the others that serve unless the deploy prunes them. */
 function ownSetOf(
   catalog: CatalogReader,
-  { stack, prunes }: Extract<Intent, { kind: 'deploy' }>,
+  { stack, prunes }: Extract<OperatorIntent, { kind: 'deploy' }>,
 ): StackState {
   const others = prunes ? [] : servingStateOf(catalog, stack.name)
   return new Map([

@@ -22,7 +22,7 @@ import { serviceByName, servicesInStack, type ServiceView } from '#model/service
 import { createNetwork, moveToCurrentSecret, type HandlerState } from '#test/support/api-writes.ts'
 import { deployStack, rollBackStack } from '#test/support/release-writes.ts'
 import type { ControlWorld } from '../control/world.ts'
-import type { Intent, ReleaseChecker } from './checker.ts'
+import type { OperatorIntent, ReleaseChecker } from './checker.ts'
 
 /** Ends a command, as a lost connection or a killed `meshctl` does. */
 class Interrupted extends Error {}
@@ -124,7 +124,7 @@ export class Command {
   /** A command that writes one service. */
   change(
     name: string,
-    part: Extract<Intent, { kind: 'by hand' }>['part'],
+    part: Extract<OperatorIntent, { kind: 'by hand' }>['part'],
     changesOf: (state: HandlerState, service: ServiceView) => Change[],
   ): Promise<void> {
     return this.#retry(async () => {
@@ -181,7 +181,10 @@ export class Command {
     )
   }
 
-  async #store(transactions: readonly (readonly Change[])[], intent: Intent): Promise<boolean> {
+  async #store(
+    transactions: readonly (readonly Change[])[],
+    intent: OperatorIntent,
+  ): Promise<boolean> {
     if (transactions.length > 1) this.#world.eventCounts.count('large release')
     for (const [at, changes] of transactions.entries()) {
       const what = at === 0 ? 'a release' : 'the rest of a large release'
@@ -200,7 +203,11 @@ export class Command {
   }
 
   /** Proposes through any manager that runs. It never settles if that one crashes meanwhile. */
-  async #write(changes: readonly Change[], what: string, intent?: Intent): Promise<boolean> {
+  async #write(
+    changes: readonly Change[],
+    what: string,
+    intent?: OperatorIntent,
+  ): Promise<boolean> {
     const { machines, raft, clock } = this.#world
     if (changes.length === 0) return true
     const managers = machines.filter(({ role, isUp }) => role === 'manager' && isUp)

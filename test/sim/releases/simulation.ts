@@ -22,7 +22,7 @@ const maxConvergenceMs = 180_000
 const stepMs = 1000
 
 /** The result of one seed. */
-export interface ReleaseOutcome extends SeedResult {
+export interface StackSimulationOutcome extends SeedResult {
   /** How many deploys and rollbacks have ended in each state. */
   readonly ends: EventCounts
 }
@@ -32,7 +32,7 @@ export async function simulateReleases(
   seed: number,
   forMs: number = faultsMs,
   world: ControlWorld = new ControlWorld(seed, 'releases'),
-): Promise<ReleaseOutcome> {
+): Promise<StackSimulationOutcome> {
   const checker = new ReleaseChecker(world)
   const edge = edgeObject({ ...defaultEdgeSettings, Enabled: true })
   world.log.append({
@@ -128,14 +128,14 @@ function findDivergence(world: ControlWorld): string | null {
 }
 
 /** Runs the simulation of releases over many seeds, and sums up. */
-export class ReleaseSearch extends SeedSearch<ReleaseOutcome> {
+export class ReleaseSearch extends SeedSearch<StackSimulationOutcome> {
   readonly ends = new EventCounts()
 
-  protected simulate(seed: number): Promise<ReleaseOutcome> {
+  protected simulate(seed: number): Promise<StackSimulationOutcome> {
     return simulateReleases(seed)
   }
 
-  protected count({ ends }: ReleaseOutcome): void {
+  protected count({ ends }: StackSimulationOutcome): void {
     this.ends.add(ends)
   }
 

@@ -18,6 +18,7 @@ import {
   type TaskView,
 } from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { hasProved, isOverdue, isUp } from '../readiness.ts'
 import { decideRestart } from '../restart.ts'
 import { hasOldTasks } from '../task-dirty.ts'
 import { isUpdatePaused, isUpdating } from '../update-progress.ts'
@@ -33,7 +34,6 @@ import {
   membersNamed,
   withDeploy,
 } from './members.ts'
-import { hasProved, isOverdue, isUp } from './readiness.ts'
 
 /** Adds the services to the scope that wait for other services of their release, or for a comparison. */
 export function includeDeploys(changeSet: ChangeSet): void {

@@ -15,7 +15,7 @@ import {
   isUnscheduledJob,
   withDeploy,
 } from '../deploys/members.ts'
-import { isOverdue, isUp } from '../deploys/readiness.ts'
+import { isOverdue, isUp } from '../readiness.ts'
 import { deactivate, writeSpec } from '../specs/write-spec.ts'
 import type { ReleasePass } from './release-pass.ts'
 import { sharesPlace } from './take-turn.ts'

@@ -24,7 +24,7 @@ type Report = Partial<RestorePointRecord>
 type Versions = Readonly<Record<string, string | ServiceSpec>>
 
 /** What a deploy has besides its specs. */
-export interface ReleaseOptions extends Partial<Omit<DeployRequest, 'Services'>> {
+export interface ShopDeploy extends Partial<Omit<DeployRequest, 'Services'>> {
   /** By the name of a service: the rest of its part in the request. One without a version stays as it is. */
   readonly terms?: Readonly<Record<string, Partial<WrittenService>>>
 }
@@ -89,7 +89,7 @@ export class Shop extends HomeCluster {
   }
 
   /** Does what `stack deploy` asks of the API, without a pass. Returns the number of the release. */
-  submit(versions: Versions, { terms = {}, ...options }: ReleaseOptions = {}): number | null {
+  submit(versions: Versions, { terms = {}, ...options }: ShopDeploy = {}): number | null {
     const services = Object.keys({ ...versions, ...terms }).map((Name) => {
       const version = versions[Name]
       const Spec = typeof version === 'string' ? this.specWith(Name, version) : version
@@ -99,7 +99,7 @@ export class Shop extends HomeCluster {
   }
 
   /** Deploys with a restore point, and runs until the leader waits for the homes. */
-  release(versions: Versions, options: ReleaseOptions = {}): void {
+  release(versions: Versions, options: ShopDeploy = {}): void {
     this.submit(versions, { RestorePoint: 'required', ...options })
     this.converge()
   }
@@ -148,7 +148,7 @@ export class Shop extends HomeCluster {
   }
 
   /** Releases, and runs up to the pass that starts the new tasks. */
-  startRelease(versions: Versions, options?: ReleaseOptions): void {
+  startRelease(versions: Versions, options?: ShopDeploy): void {
     this.release(versions, options)
     this.finish('copying')
     this.reportPhase('finishing')

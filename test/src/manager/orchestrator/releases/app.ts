@@ -9,7 +9,7 @@ import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import { isGoingOn, releasesOf } from '#model/releases/release.ts'
 import { dataByName } from '#model/secrets/data-object.ts'
 import { servicesOf } from '#model/service.ts'
-import { Labels, Shop, type ReleaseOptions } from '../shop.ts'
+import { Labels, Shop, type ShopDeploy } from '../shop.ts'
 import { settle } from './settle.ts'
 
 /** What tests vary in a spec. */
@@ -93,12 +93,12 @@ export class App extends Shop {
   }
 
   /** Deploys without a restore point, and runs until the release has ended. */
-  deployFiles(versions: Parameters<Shop['submit']>[0], options?: ReleaseOptions): void {
+  deployFiles(versions: Parameters<Shop['submit']>[0], options?: ShopDeploy): void {
     this.submit(versions, options)
     this.runToEnd()
   }
 
-  succeed(versions: Parameters<Shop['submit']>[0], options?: ReleaseOptions): void {
+  succeed(versions: Parameters<Shop['submit']>[0], options?: ShopDeploy): void {
     this.deployFiles(versions, options)
     assert.equal(this.outcome, 'succeeded')
   }
@@ -123,7 +123,7 @@ export class App extends Shop {
   }
 
   /** Stores the next version of a secret as a deploy does, and returns it with the deploy's options. */
-  stageSecret(Name: string, text: string, labels = {}): [SecretReference, ReleaseOptions] {
+  stageSecret(Name: string, text: string, labels = {}): [SecretReference, ShopDeploy] {
     const { catalog, random } = this
     const spec = decodeDataSpec('secret', { Name, Labels: labels, Data: btoa(text) }).value
     const current = dataByName(catalog, 'secret', Name)

@@ -13,11 +13,11 @@ import {
   type TaskView,
 } from '#model/task.ts'
 import { canaryOnTrial, replicasOf } from '#model/traffic/state.ts'
-import type { ChangeSet } from '../change-set.ts'
-import { copiedAtMs, isSuspended } from '../restore-points/gates.ts'
-import { hasCurrentContainer } from '../task-dirty.ts'
-import { deadlineMs } from '../update-progress.ts'
-import { allTasksOf } from './members.ts'
+import type { ChangeSet } from './change-set.ts'
+import { copiedAtMs, isSuspended } from './restore-points/gates.ts'
+import { hasCurrentContainer } from './task-dirty.ts'
+import { deadlineMs } from './update-progress.ts'
+import { allTasksOf } from './deploys/members.ts'
 
 /** Longest wait while no task has a node, which waiting is unlikely to change. */
 const maxUnplacedMs = 60_000
