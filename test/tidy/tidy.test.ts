@@ -323,11 +323,11 @@ describe('documents', () => {
     )
   })
 
-  test('the hand-written manual has fewer than 63,700 words', () => {
+  test('the hand-written manual has fewer than 60,000 words', () => {
     const uncounted = /^docs\/(?:dev\/|examples\/|reference\/(?:meshctl|meshd|labels)\.md)/
     const pages = documents.filter((path) => isIn(['docs'], path) && !uncounted.test(path))
     const words = pages.flatMap((path) => read(path).match(/\S+/g) ?? [])
-    assert.ok(pages.length > 30 && words.length < 63_700, `${words.length} words`)
+    assert.ok(pages.length > 30 && words.length < 60_000, `${words.length} words`)
   })
 
   test('the links and project paths in documents and comments exist', () => {
