@@ -26,7 +26,7 @@ import { requiredCertificateOfHost, requiresCertificates } from '../tls/tls-requ
 import type { RouteIndex } from '../upstream/route-index.ts'
 import { removeAmbiguousHeaders } from './ambiguous-headers.ts'
 import { ConnectionCheck, misdirected } from './connection-check.ts'
-import { firstHopOf, isForwarded } from './forwarded-client.ts'
+import { isForAdmittedClient, isForwarded } from './forwarded-client.ts'
 import { HostIndex, type IndexedRoute } from './host-index.ts'
 import { compileMatcher, type RequestPredicate } from './matcher.ts'
 import { PathGuards } from './path-guards.ts'
@@ -312,9 +312,10 @@ export class EdgeRouter {
     const open = this.#edge?.entryPoints.find(({ name }) => name === privacy.publicEntryPoint)
 
     if (isForwarded(fields)) {
-      const client = firstHopOf(fields, peer)
       const { privateAddresses } = this.#deps.routes
-      if (client === null || !privateAddresses.admitsClient(privacy.listen, client)) return open
+      const isAdmitted = (client: string): boolean =>
+        privateAddresses.admitsClient(privacy.listen, client)
+      if (!isForAdmittedClient(fields, peer, isAdmitted)) return open
     }
     return open !== undefined && this.#isPublicSite(request, arrival, open) ? open : arrival
   }

@@ -18,6 +18,14 @@ const forwardingCodes: ReadonlySet<number> = new Set([
   field.xOriginalForwardedFor,
   field.xRealIp,
 ])
+/** The codes of the fields whose value is a list of addresses. */
+const addressCodes: ReadonlySet<number> = new Set([
+  field.xForwardedFor,
+  field.xOriginalForwardedFor,
+  field.xRealIp,
+])
+/** Finds the `for` parameters of Forwarded (RFC 7239 §5.2). It ignores quoting, so that a client's open quote hides none. */
+const forPattern = /(?:^|[,;])\s*for="?([^",;]*)/gi
 const vendorNames = ['cf-connecting-ip', 'true-client-ip'].map(ascii)
 
 /** Whether a request has a header field that only a proxy adds. */
@@ -29,18 +37,43 @@ export function isForwarded(fields: HeaderFields): boolean {
 }
 
 /**
- * Returns the first hop of X-Forwarded-For, which need not be an address. Null without that field, and
- * unless every later hop is a trusted proxy: any other may be a tunnel, whatever its own address.
+ * Whether a trusted proxy has made a request for an admitted client, which is the first hop of X-Forwarded-For.
+ * Every later hop must be a trusted proxy: any other may be a tunnel, whatever its own address.
+ *
+ * A proxy sets some forwarding fields, and passes on the client's own values of the others. So no field may name
+ * anyone but an admitted client or a trusted proxy.
  */
-export function firstHopOf(fields: HeaderFields, peer: DownstreamPeer): string | null {
-  if (!peer.isTrusted) return null
+export function isForAdmittedClient(
+  fields: HeaderFields,
+  { isTrusted, trustedProxies }: DownstreamPeer,
+  isAdmitted: (client: string) => boolean,
+): boolean {
+  if (!isTrusted) return false
+
   const hops: string[] = []
   for (let index = 0; index < fields.fieldCount; index++) {
-    if (fields.code(index) !== field.xForwardedFor) continue
-    const value = latin1(fields.bytes, fields.valueFrom(index), fields.valueTo(index))
-    hops.push(...value.split(',').map(forwardedAddressOf))
+    const clients = clientsNamedBy(fields, index)
+    if (fields.code(index) === field.xForwardedFor) hops.push(...clients)
+    else if (!clients.every((it) => isAdmitted(it) || trustedProxies.has(it))) return false
   }
 
-  const [first = null, ...proxies] = hops
-  return proxies.every((hop) => peer.trustedProxies.has(hop)) ? first : null
+  const [first, ...proxies] = hops
+  return first !== undefined && isAdmitted(first) && proxies.every((it) => trustedProxies.has(it))
+}
+
+/** Lists the clients and proxies that one field names. They need not be addresses. */
+function clientsNamedBy(fields: HeaderFields, index: number): string[] {
+  const code = fields.code(index)
+  const isList =
+    addressCodes.has(code) ||
+    vendorNames.some((name) =>
+      fields.equalsIgnoreCase(fields.nameFrom(index), fields.nameTo(index), name),
+    )
+  if (!isList && code !== field.forwarded) return []
+
+  const value = latin1(fields.bytes, fields.valueFrom(index), fields.valueTo(index))
+  const names = isList
+    ? value.split(',')
+    : Array.from(value.matchAll(forPattern), ([, name = '']) => name)
+  return names.map(forwardedAddressOf)
 }

@@ -137,6 +137,31 @@ test('a trusted proxy gets a private site only for an admitted client', async (t
   assert.equal(await statusesOf(socket, 'X-Real-IP: 203.0.113.9'), '404 200')
 })
 
+test("a stranger's own X-Forwarded-For opens nothing if the proxy names it in another field", async (t) => {
+  const socket = (
+    await openShared(t, { trust: ['127.0.0.0/8', '198.51.100.1/32'], proxyProtocolTrust: [] })
+  )()
+  const statusesWith = (field: string): Promise<string> =>
+    statusesOf(socket, `X-Forwarded-For: 192.168.77.8\r\n${field}`)
+
+  for (const start of [
+    'X-Real-IP: ',
+    'X-Real-IP: 192.168.77.8\r\nX-Real-IP: ',
+    'X-Original-Forwarded-For: 192.168.77.8, ',
+    'CF-Connecting-IP: ',
+    'True-Client-IP: ',
+    'Forwarded: proto=https;For=',
+    'Forwarded: for=192.168.77.8;by=", for=',
+  ]) {
+    assert.equal(await statusesWith(`${start}203.0.113.9`), '404 200', start)
+    assert.equal(await statusesWith(`${start}unknown`), '404 200', start)
+    assert.equal(await statusesWith(`${start}192.168.77.8`), '200 200', start)
+    assert.equal(await statusesWith(`${start}198.51.100.1`), '200 200', start)
+  }
+  assert.equal(await statusesWith('Forwarded: for="[2001:db8::9]:4711"'), '404 200')
+  assert.equal(await statusesWith('Forwarded: for="[fd00::7]:4711";by=203.0.113.1'), '200 200')
+})
+
 const from = (socket: Socket, client: string): Socket => {
   socket.write(`PROXY TCP4 ${client} 192.0.2.1 40000 80\r\n`)
   return socket
