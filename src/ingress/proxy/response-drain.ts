@@ -2,7 +2,7 @@
 // response counts in the `Disruption` of its service.
 import { defaultDrainMs } from '#model/labels/ingress-options.ts'
 import type { DisruptionTable } from '#model/traffic/disruption.ts'
-import { ascii } from '../http/message/char-classes.ts'
+import { ascii, foldedByte } from '../http/message/char-classes.ts'
 import {
   indexOfField,
   type HeaderFields,
@@ -14,6 +14,10 @@ import type { HttpUpstream, UpstreamHost } from './http-upstream.ts'
 const contentTypeName = ascii('content-type')
 const acceptName = ascii('accept')
 const eventStreamType = ascii('text/event-stream')
+/** For each byte, how far a search for `eventStreamType` may advance if its window ends with that byte. */
+const eventStreamShifts = foldedByte.map(
+  (byte) => eventStreamType.length - 1 - eventStreamType.lastIndexOf(byte, -2),
+)
 const getMethod = ascii('get')
 /** The ingress may learn of a drain this much later than the drain has begun on the task's node. */
 const drainLagMs = 250
@@ -49,7 +53,7 @@ export class ResponseDrain {
     if (status === 101) this.kind = /^websocket(?:\/|$)/i.test(upgrade) ? 'websocket' : 'tunnel'
     else if (framing !== 'chunked' && framing !== 'until-close') this.kind = 'ordinary'
     // An event stream that answers a POST is the result of that request, and no client repeats it.
-    else if (this.#isGet && namesEventStream(head.fields, contentTypeName)) {
+    else if (this.#isGet && isEventStream(head.fields)) {
       this.kind = 'event-stream'
     } else this.kind = framing === 'until-close' ? framing : 'ordinary'
   }
@@ -104,12 +108,33 @@ export class ResponseDrain {
   }
 }
 
-/** Whether a request asks for server-sent events, as a browser's `EventSource` does. */
-export const asksForEventStream = ({ fields }: RequestHead): boolean =>
-  namesEventStream(fields, acceptName)
+/** Whether a request accepts server-sent events: alone, as a browser's `EventSource` does, or among other types. */
+export function asksForEventStream({ fields }: RequestHead): boolean {
+  for (let index = 0; index < fields.fieldCount; index++) {
+    const isAccept = fields.equalsIgnoreCase(
+      fields.nameFrom(index),
+      fields.nameTo(index),
+      acceptName,
+    )
+    if (isAccept && listsEventStream(fields, index)) return true
+  }
+  return false
+}
 
-function namesEventStream(fields: HeaderFields, name: Uint8Array): boolean {
-  const index = indexOfField(fields, name)
+/** Searches a field's value by Horspool's algorithm, which takes about ten steps for a browser's long Accept. */
+function listsEventStream(fields: HeaderFields, index: number): boolean {
+  const { length } = eventStreamType
+  const valueTo = fields.valueTo(index)
+  let to = fields.valueFrom(index) + length
+  while (to <= valueTo) {
+    if (fields.equalsIgnoreCase(to - length, to, eventStreamType)) return true
+    to += eventStreamShifts[fields.bytes[to - 1] ?? 0] ?? 1
+  }
+  return false
+}
+
+function isEventStream(fields: HeaderFields): boolean {
+  const index = indexOfField(fields, contentTypeName)
   if (index < 0) return false
   // Parameters, such as the character set, may follow the type.
   const from = fields.valueFrom(index)

@@ -332,6 +332,8 @@ test('answers 508 if a server outside the cluster leads back to the edge', async
 const longLivedRequests = {
   WebSockets: { headers: { connection: 'Upgrade', upgrade: 'websocket' } },
   'event streams': { headers: { accept: 'text/event-stream' } },
+  'event streams among other types': { headers: { accept: 'application/json, text/event-stream' } },
+  'event streams with a weight': { headers: { accept: 'text/html,Text/Event-Stream;q=0.9,*/*' } },
   'new sticky cookies': { headers: {}, stickyCookie: { name: 's', attributes: '' } },
 }
 for (const [kind, { headers, ...sticky }] of Object.entries(longLivedRequests)) {
