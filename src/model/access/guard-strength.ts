@@ -4,6 +4,7 @@ import { jsonEqual } from '../json-equal.ts'
 import type { EdgeService } from '../edge/declarations.ts'
 import { parseHttpUrl } from '../edge/http-url.ts'
 import { ownerNameOf } from '../edge/ownership.ts'
+import { isPrivateRange } from '../edge/private-entry-points.ts'
 import { subrequestOf } from '../edge/resolve/middlewares.ts'
 import { coversClientAuth } from '../edge/tls-requirement.ts'
 import type { GuardCheck } from '../edge/link/guards.ts'
@@ -28,7 +29,15 @@ function isAsStrict(step: GuardCheck, wanted: GuardCheck, succeeds: ServerSucces
     return coversClientAuth(step.required, wanted.required)
   }
   if (step.kind === 'entry-point' && wanted.kind === 'entry-point') {
-    return step.listen.every((item) => isListed(item, wanted.listen))
+    const added = step.listen.filter((item) => !isListed(item, wanted.listen))
+    if (step.name !== wanted.name) return added.length === 0
+
+    // A private subnet may take the place of an interface, as it admits no further address. Only the nodes
+    // know which interface has that subnet, so the operator's word counts.
+    const dropped = wanted.listen.filter(
+      (item) => !parseIpRange(item) && !step.listen.includes(item),
+    )
+    return added.length <= dropped.length && added.every(isPrivateRange)
   }
   if (step.kind === 'basic-auth' && wanted.kind === 'basic-auth') {
     const users = new Set(wanted.users.map((user) => user.join(':')))

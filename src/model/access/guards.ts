@@ -32,8 +32,10 @@ export const guardOfEntryPoint = (
   settings: EdgeSettings,
 ): AccessGuard[] => (isPrivateEntryPoint(entryPoint, settings) ? guardOfListen(entryPoint) : [])
 
-const guardOfListen = memoize(({ Listen = [] }: EntryPointSettings) =>
-  coversAddressFamily(Listen) ? [] : guardOfCheck({ kind: 'entry-point', listen: Listen }),
+const guardOfListen = memoize(({ Name, Listen = [] }: EntryPointSettings) =>
+  coversAddressFamily(Listen)
+    ? []
+    : guardOfCheck({ kind: 'entry-point', name: Name, listen: Listen }),
 )
 
 /** Returns the guard that a middleware is, or an empty list. */

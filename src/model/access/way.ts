@@ -1,6 +1,7 @@
 // A way: one address at which clients reach a service, a container or a server, and what guards it.
 import { listOf } from '../formats/words.ts'
 import type { LinkedRouter } from '../edge/link/linked-router.ts'
+import { publicSubnetsOf } from '../edge/private-entry-points.ts'
 import type { RuleTerm } from '../edge/rule-overlap.ts'
 import type { GuardCheck } from '../edge/link/guards.ts'
 import { isFieldCondition } from './route-address.ts'
@@ -107,10 +108,13 @@ const wayKeys = new WeakMap<AccessWay, string>()
 /** Identifies a way among the ways of two states. The name of its router does not count. */
 export const wayKeyOf = (way: AccessWay): string => wayKeys.getOrInsertComputed(way, buildWayKey)
 
-function buildWayKey({ destination, port, address, route, guards }: AccessWay): string {
+const isOnPrivateEntryPoint = ({ guards }: AccessWay): boolean =>
+  guards.some(({ check }) => check.kind === 'entry-point')
+
+function buildWayKey(way: AccessWay): string {
+  const { destination, port, address, route } = way
   // A private entry point can share its port, and so an address, with a public one.
-  const isPrivate = guards.some(({ check }) => check.kind === 'entry-point')
-  const place = isPrivate ? `${address} on ${route?.entryPoint}` : address
+  const place = isOnPrivateEntryPoint(way) ? `${address} on ${route?.entryPoint}` : address
   const fields = route?.term.conditions.filter(isFieldCondition) ?? []
   return `${destination.name} ${port} ${place} ${fields.map((it) => JSON.stringify(it)).join()}`
 }
@@ -132,9 +136,13 @@ const clientTexts = {
 const maxNamedMembers = 4
 
 /** Says who can connect to a way. */
-export function describeClients({ clients, destination }: AccessWay): string {
+export function describeClients(way: AccessWay): string {
+  const { clients, destination } = way
   if (clients.kind !== 'network') {
     const { kind, through, on } = clients
+    if (on && kind === 'anyone' && isOnPrivateEntryPoint(way)) {
+      return `${['private clients', ...publicSubnetsOf(on)].join(' and ')} on ${on.join(' or ')}`
+    }
     if (on) return `${clientTexts[kind]} who can reach ${on.join(' or ')}`
     return clientTexts[kind] + (through ? ` through network ${through.join(' or ')}` : '')
   }

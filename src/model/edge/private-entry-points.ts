@@ -24,6 +24,18 @@ const isAddress = (item: string): boolean => canonicalIp(item) !== null
 const isPublicAddress = (item: string): boolean =>
   isAddress(item) && !isInRanges(item, privateRanges)
 
+/** Whether an item of `Listen` is an address or a subnet within the private ranges. */
+export function isPrivateRange(item: string): boolean {
+  const range = parseIpRange(item)
+  if (range === null) return false
+  const widerRanges = privateRanges.filter(({ prefixLength }) => prefixLength <= range.prefixLength)
+  return isInRanges(range.address.toString(), widerRanges)
+}
+
+/** Lists the subnets whose clients a private entry point admits only because it names them. */
+export const publicSubnetsOf = (listen: readonly string[]): string[] =>
+  listen.filter((item) => item.includes('/') && !isPrivateRange(item))
+
 /** Whether an entry point is public, whichever others share its port. */
 const isPublic = ({ Name, IsInternal, Listen = [] }: EntryPointSettings): boolean =>
   !IsInternal && (isBuiltInEntryPoint(Name) || Listen.every(isPublicAddress))

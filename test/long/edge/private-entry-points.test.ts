@@ -169,7 +169,7 @@ test(
     }
     await assertPrivate()
     assert.equal(await statusOf(server, vpnAddress, 'docs'), '200')
-    assert.match(await meshctl('access'), /docs\.test.*who can reach wg0/)
+    assert.match(await meshctl('access'), /docs\.test.*private clients on wg0/)
     assert.equal(await statusOf(colleague, vpnAddress, 'shop'), '200')
     assert.match(
       await meshctl('route explain https://docs.test --client 10.81.0.2'),

@@ -13,7 +13,7 @@ import { isTlsInput, type LinkedRouter } from './linked-router.ts'
 export type GuardCheck =
   | Middleware
   | { readonly kind: 'certificate'; readonly required: ClientAuth }
-  | { readonly kind: 'entry-point'; readonly listen: readonly string[] }
+  | { readonly kind: 'entry-point'; readonly name: string; readonly listen: readonly string[] }
 
 /** The part of a router that decides whether a request gets through. */
 type RouterChecks = Pick<

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isInRanges } from '#mesh/base/ip-address.ts'
+import { coversChecks } from '#model/access/guard-strength.ts'
 import { withReachableChallenge } from '#model/certificates/challenge-choice.ts'
 import { compiledEdgeOf } from '#model/cluster/edge.ts'
 import type { AcmeSettings } from '#model/edge/acme-settings.ts'
@@ -71,7 +72,7 @@ test('a site of mesh.route is only on the entry points that it names', async () 
   const routes = () =>
     compiledEdgeOf(catalogOf(api))?.routes.http.map((it) => `${it.name} ${it.entryPoints.join()}`)
   assert.deepEqual(routes(), ['wiki.test@mesh vpn', 'w.test@mesh vpn'])
-  assert.match((await run(api, 'access')).out, /anyone who can reach wg0 +limit to wg0/)
+  assert.match((await run(api, 'access')).out, /private clients on wg0 +limit to wg0/)
 
   assert.match((await run(api, 'route ls')).out, /wiki\.test +vpn +terminate/)
 
@@ -119,6 +120,28 @@ test('a wider private entry point needs an answer for each site that was private
   await succeeded(set('wg0+10.8.0.0/24:443 --accept guard:wiki.test:wiki'))
   await succeeded(set('10.8.0.1:443'))
   assert.match((await set('10.8.0.1:8443')).err, /risk guard:wiki\.test:/)
+})
+
+test('a private subnet takes the place of an interface without an answer, and a public one does not', async () => {
+  await using api = await startEdge()
+  const set = (value: string) => run(api, `edge update --entrypoint-add vpn=${value}`)
+
+  assert.match((await set('eth0:443')).err, /opens wiki\.test .* to private clients on eth0,/)
+  assert.match(
+    (await set('203.0.113.0/24:443')).err,
+    /to private clients and 203\.0\.113\.0\/24 on/,
+  )
+  for (const value of ['192.168.0.0/15', 'wg0+192.168.77.0/24', '10.8.0.0/24+192.168.77.0/24']) {
+    assert.equal((await set(`${value}:443`)).code, 4, value)
+  }
+
+  const { out, err } = await succeeded(set('192.168.77.0/24:443'))
+  assert.doesNotMatch(out + err, /opens/)
+  assert.equal((await set('192.168.1.0/25:443')).code, 4)
+
+  // The subnet of another entry point stands for no interface.
+  const vpn = { kind: 'entry-point', name: 'vpn', listen: ['wg0'] } as const
+  assert.ok(!coversChecks([{ ...vpn, name: 'lan', listen: ['192.168.77.0/24'] }], [vpn]))
 })
 
 const other = (more: Partial<EntryPointSettings>): EntryPointSettings[] => [
