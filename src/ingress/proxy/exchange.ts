@@ -734,10 +734,12 @@ export class Exchange
   }
 
   #sendLocalReply(reply: DirectResponse, mayShowPage = true): void {
-    this.trace?.explain(reply.reason, this.#errors.replyDetail)
     // No client gets the reply to a subrequest. Its middleware reports the failure.
-    const isOwnError = reply.status >= 400 && reply.reason !== ''
-    if (isOwnError && !this.#request.isSubrequest) this.#recordError(reply)
+    const isListed = reply.status >= 400 && reply.reason !== '' && !this.#request.isSubrequest
+    const refusal = isListed ? this.#edge?.describeRefusal() : null
+    const missedRoute = reply.code === 'no-route' ? refusal?.[1] : undefined
+    this.trace?.explain(reply.reason, missedRoute ?? this.#errors.replyDetail)
+    if (isListed) this.#errors.recordResponse(reply, refusal)
     if (mayShowPage && this.#edge?.showErrorPage(reply.status) === true) {
       return this.#downstream.restartTimeout()
     }
@@ -784,11 +786,8 @@ export class Exchange
 
   #recordHostResponse(status: number): void {
     this.#record.recordHostResponse(status, this.#attempt.requireHost())
-    if (isListedStatus(status)) this.#recordError(taskErrorOf(status))
-  }
-
-  #recordError(response: DirectResponse): void {
-    this.#errors.recordResponse(response, this.#edge?.describeRefusal())
+    if (!isListedStatus(status)) return
+    this.#errors.recordResponse(taskErrorOf(status), this.#edge?.describeRefusal())
   }
 
   #recordLoss(host: UpstreamHost): void {

@@ -410,10 +410,16 @@ export class EdgeRouter {
 
   /** Names a route that would take an unrouted request on another entry point or scheme. Empty if none would. */
   explainMiss(request: EdgeRequest): string {
-    for (const [entryPoint, { tls, cleartext }] of this.#indexes) {
-      const route = (tls.index.find(request) ?? cleartext.index.find(request))?.config
-      if (route) {
-        return `route ${route.name} serves ${route.isTls ? 'HTTPS' : 'HTTP'} on ${entryPoint}`
+    for (const isTls of [request.isTls, !request.isTls]) {
+      for (const [name, { tls, cleartext }] of this.#indexes) {
+        const route = (isTls ? tls : cleartext).index.find(request)?.config
+        if (!route) continue
+
+        const isPrivate = this.#edge?.entryPoints.some((it) => it.name === name && it.privacy)
+        const limit = isPrivate
+          ? ", which is private: it checks the client's address and forwarding headers"
+          : ''
+        return `route ${route.name} serves ${isTls ? 'HTTPS' : 'HTTP'} on ${name}${limit}`
       }
     }
     return ''

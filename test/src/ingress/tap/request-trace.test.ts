@@ -55,6 +55,25 @@ test('a refusal names its middleware, and the next request inherits nothing', as
   assert.partialDeepStrictEqual(unrouted, { status: 404, stoppedAt: null, route: '', service: '' })
 })
 
+test('a tap names the private route that a stranger has missed, and the response does not', async () => {
+  const http = [{ ...httpRoute('a.test', 'none'), entryPoints: ['lan'] }]
+  const entryPoints = [
+    { name: 'web', protocol: 'tcp', port: edge.port },
+    { name: 'lan', protocol: 'tcp', port: edge.port + 1, privacy: { listen: ['wg9'] } },
+  ] as const
+  edge.route({ entryPoints, http, upstreams: { none: { tasks: {} } } })
+
+  const { reason } = await tapped(async () => {
+    const { status, headers, body } = await edge.send('/')
+    assert.equal(status, 404)
+    assert.doesNotMatch(JSON.stringify(headers) + String(body), /private|\blan\b/)
+  })
+  assert.match(
+    reason,
+    /^no route matches .* \(route a\.test serves HTTP on lan, which is private: /,
+  )
+})
+
 test('a request without a task spends its time waiting', async () => {
   edge.route({ http: [httpRoute('a.test', 'none')], upstreams: { none: { tasks: {} } } })
   const line = await tapped(() => edge.send('/'))
