@@ -33,7 +33,10 @@ export function volumeWarnings(view: ClusterView, service: ServiceView): string[
     !known.some((it) => it.source === mount.source && it.class === mount.class)
 
   const overlapping = mounts.filter(
-    (it) => it.isWritable && (it.class === 'kept' || (it.class === 'shared' && isSingle)),
+    (it) =>
+      it.isWritable &&
+      !it.isColocated &&
+      (it.class === 'kept' || (it.class === 'shared' && isSingle)),
   )
   const warnings = mounts.flatMap((mount) => {
     const { class: kind, source: name } = mount

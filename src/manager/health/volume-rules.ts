@@ -10,7 +10,13 @@ import {
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
 import { nodeById, nodesOf } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
-import { activeServicesOf, servicesOf, type ServiceView } from '#model/service.ts'
+import {
+  activeServicesOf,
+  releaseNumberOf,
+  servicesOf,
+  stackOfService,
+  type ServiceView,
+} from '#model/service.ts'
 import { tasksOfService } from '#model/task.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { usesByName } from '#model/volumes/users.ts'
@@ -21,13 +27,17 @@ import { membersOf } from '#model/volumes/members.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import { findImmovable, groupOf } from '#model/volumes/transfer-groups.ts'
 import { servicesOfVolume } from '#model/volumes/users.ts'
-import { findDataFault, volumesOf } from '#model/volumes/volume.ts'
+import { findDataFault, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
 import { describeWait, findVolumeProblem } from '../homes/locate.ts'
 import { describeLostHome } from '../homes/lost-home.ts'
 import { scratchTransferPass } from '../orchestrator/dry-run/dry-run.ts'
 import { pickDestination } from '../transfers/destination.ts'
 import { distinct, gapOf, type DoctorCheck } from './check.ts'
 import { undecided, type Condition, type HealthFacts, type Verdict } from './condition.ts'
+import { clusterOf } from '#model/cluster/cluster.ts'
+import { hasChosen } from '#model/deploy-notes.ts'
+import { howToJoin, mountsToColocate } from '#model/volumes/colocation.ts'
+import type { ClassifiedMount } from '#model/volumes/mounts.ts'
 import { findDataRisks } from '#model/access/data-risks.ts'
 
 const keptVolumes = (view: ClusterView): VolumeReport[] =>
@@ -72,6 +82,7 @@ export const volumesCheck: DoctorCheck = {
       ...checkSparedRestorePoints(view),
       ...crowded,
       ...unkept,
+      ...replicasWithoutHome(view),
     ].map((finding) => ({
       ...finding,
       followsOutage: finding.severity === 'error',
@@ -104,6 +115,33 @@ const volumesWithOtherOptions = (view: ClusterView): Finding[] =>
   activeServicesOf(view.catalog)
     .flatMap(({ body }) => findDataRisks(view, body.Spec))
     .map(({ text, remedy = '' }) => ({ severity: 'warning', nodes: [], what: text, hint: remedy }))
+
+/** Finds the services of a stack whose replicas should share their data, and still have the placement of 1.4. */
+function replicasWithoutHome({ catalog }: ClusterView): Finding[] {
+  if (clusterOf(catalog)?.keepsVolumes === false) return []
+  const deployed = activeServicesOf(catalog).filter(
+    ({ body: { Spec, OneOff } }) =>
+      releaseNumberOf(Spec) > 0 && !hasChosen(Spec, 'swarm') && !OneOff,
+  )
+  return [...Map.groupBy(deployed, stackOfService).values()].flatMap((services) => {
+    const specs = services.map(({ body }) => body.Spec)
+    return services.flatMap(({ id, name, body }): Finding[] => {
+      const isApart = ({ source, isColocated }: ClassifiedMount): boolean =>
+        !isColocated && !volumesNamed(catalog, source).some((it) => it.body.IsShared)
+      const mount = mountsToColocate(body.Spec, specs).find(isApart)
+      if (mount === undefined) return []
+
+      const tasks = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
+      const names = tasks.flatMap(({ node }) => nodeById(catalog, node ?? '')?.name ?? [])
+      const nodes = [...new Set(names)].sort()
+      const what = `the replicas of ${name} have no home for ${mount.source}, so each node has files of its own`
+      const join = howToJoin(mount.source)
+      const hint =
+        nodes.length > 1 ? join : `deploy its stack again; if this finding stays, ${join}`
+      return [{ severity: 'warning', nodes, what, hint }]
+    })
+  })
+}
 
 /** Most folders that the note about their other copies names. */
 const maxNotedFolders = 5

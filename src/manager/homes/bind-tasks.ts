@@ -45,7 +45,10 @@ function bind(
       if (mount.isBind) requeueStack(store, service)
     }
     body = withStartedServices(store, body, service)
-    if (service.mode.kind === 'replicated' && !mount.isPerSlot) {
+    if (mount.isColocated && !service.body.OneOff) {
+      body = withColocatedService(store, body, service.id)
+    }
+    if (service.mode.kind === 'replicated' && !mount.isPerSlot && !mount.isColocated) {
       body = withSlot(store, body, service.id, task.slot)
     }
   }
@@ -69,6 +72,13 @@ function withStartedServices(store: HomeStore, body: Volume, service: ServiceVie
   const existing = StartedServices.filter((id) => store.catalog.get('service', id) !== undefined)
   const hasStarted = store.tasksOf(service.id).some((task) => hasRun(task) && mountsIt(task))
   return { ...body, StartedServices: hasStarted ? [...existing, service.id] : existing }
+}
+
+function withColocatedService({ catalog }: HomeStore, body: Volume, id: string): Volume {
+  const { ColocatedServices = [] } = body
+  if (ColocatedServices.includes(id)) return body
+  const existing = ColocatedServices.filter((other) => catalog.get('service', other) !== undefined)
+  return { ...body, ColocatedServices: [...existing, id] }
 }
 
 function withSlot(store: HomeStore, { Slots, ...body }: Volume, id: string, slot: number): Volume {

@@ -56,7 +56,7 @@ export function keptMountsOf(
       return mount.class === 'kept' || store.volumes.named(mount.source).length > 0
     }
     const hasHome = mount.class === 'kept' || ownVolumeOf(store, service, mount) !== undefined
-    return hasHome && task.slot === homeSlotOf(store, service)
+    return hasHome && (mount.isColocated === true || task.slot === homeSlotOf(store, service))
   }
   const all = withKeptFolders(store.catalog, service, classifyTaskMounts(task, service))
   // Of several mounts of one folder, a writable one is listed.
@@ -87,9 +87,9 @@ function hasFolderHome(reader: HomeReader, service: ServiceView, mount: Classifi
   return mount.class === 'kept' && !isScaledToZero(service.mode)
 }
 
-/** The slot of a replicated service that has its kept volumes. Null if it mounts no such volume. */
+/** The slot of a replicated service that has the kept volumes which its replicas do not share. Null if there is none. */
 export function homeSlotOf(store: HomeStore, service: ServiceView): number | null {
-  const mounts = localMountsOf(store, service).filter(({ isPerSlot }) => !isPerSlot)
+  const mounts = localMountsOf(store, service).filter((it) => !it.isPerSlot && !it.isColocated)
   if (mounts.length === 0) return null
   const tasks = store.tasksOf(service.id).filter(holdsSlot)
   const recorded = mounts

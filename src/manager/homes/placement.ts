@@ -223,7 +223,8 @@ function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): Filt
 
 /**
  * Returns the checks that keep further replicas off the home of the first replica's volume, where
- * they would write to its data. They run there only if the service has no other node.
+ * they would write to its data. They run there only if the service has no other node, or if they
+ * are co-located, or were so before a rollback.
  */
 function avoidHomes(
   store: HomeStore,
@@ -231,12 +232,14 @@ function avoidHomes(
   service: ServiceView,
   kept: readonly ClassifiedMount[],
 ): NodeCheck[] {
+  if (kept.some(({ isColocated }) => isColocated)) return []
   return classifyTaskMounts(task, service).flatMap((mount): NodeCheck[] => {
     const { source, isWritable } = mount
     if (mount.class !== 'replicated' || !isWritable || kept.some((one) => one.source === source)) {
       return []
     }
-    const home = ownVolumeOf(store, service, mount)?.home
+    const { home, body } = ownVolumeOf(store, service, mount) ?? {}
+    if (body?.ColocatedServices?.includes(service.id)) return []
     const isOther = (node: NodeView): boolean =>
       node.id !== home && node.availability === 'active' && suitsAll(node, [service])
     if (!home || !store.nodes().some(isOther)) return []

@@ -6,6 +6,7 @@ import { homeConstraintsOf } from '#model/deploy-notes.ts'
 import type { NodeView } from '#model/node.ts'
 import { servicesInStack, stackOfService, type ServiceView } from '#model/service.ts'
 import { suitsAll } from '#model/volumes/claims.ts'
+import { tasksAtHome } from '#model/volumes/colocation.ts'
 import type { ClassifiedMount } from '#model/volumes/mounts.ts'
 import { volumeMountsOf } from '#model/volumes/users.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
@@ -79,7 +80,10 @@ function fitsAll(store: HomeStore, node: NodeView, services: readonly ServiceVie
   const otherTasks = store
     .tasksOn(node.id)
     .filter((task) => !task.hasEnded && !services.some(({ id }) => id === task.serviceId))
-  const specs = [...services.map((it) => it.template), ...otherTasks.map((it) => it.spec)]
+  const wanted = services.flatMap((it) =>
+    Array.from({ length: tasksAtHome(it) }, () => it.template),
+  )
+  const specs = [...wanted, ...otherTasks.map((it) => it.spec)]
   return (['nanoCpus', 'memoryBytes'] as const).every(
     (resource) =>
       specs.reduce((sum, { reservations }) => sum + reservations[resource], 0) <=

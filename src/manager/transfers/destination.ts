@@ -2,6 +2,7 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
+import { tasksAtHome } from '#model/volumes/colocation.ts'
 import { nodesOfOtherMembers } from '#model/volumes/members.ts'
 import { groupOf, type VolumeGroup } from '#model/volumes/transfer-groups.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
@@ -38,8 +39,8 @@ export function checkDestination(
 ): NodeRejection | null {
   const reservations = { nanoCpus: 0, memoryBytes: 0 }
   for (const { service } of [...users, ...others.flatMap((group) => group.users)]) {
-    reservations.nanoCpus += service.template.reservations.nanoCpus
-    reservations.memoryBytes += service.template.reservations.memoryBytes
+    reservations.nanoCpus += tasksAtHome(service) * service.template.reservations.nanoCpus
+    reservations.memoryBytes += tasksAtHome(service) * service.template.reservations.memoryBytes
   }
   for (const { service, slot } of users) {
     const spec = { ...service.template, reservations }

@@ -55,7 +55,12 @@ function replicaRisks(view: ClusterView, current: ServiceView, spec: ServiceSpec
     if (isNamed && nodes.every(({ id }) => id === own.home)) return []
 
     const home = nodeById(view.catalog, own.home)?.name ?? 'another node'
-    const text = `further replicas of ${spec.Name} would not share the data in ${target} (${source} on ${home}), and could start empty`
+    const data = `the data in ${target} (${source} on ${home})`
+    if (mount.isColocated) {
+      const text = `the replicas of ${spec.Name} would all write to ${data}, which corrupts a database`
+      return dataRisk(spec, source, text, 'keep one replica, unless the program allows that')
+    }
+    const text = `further replicas of ${spec.Name} would not share ${data}, and could start empty`
     const remedy = `keep one replica; ${howToAllowReplicas(target, spec.Labels)}`
     return dataRisk(spec, source, text, remedy)
   })

@@ -62,7 +62,7 @@ export const hasStickySessions = ({ labels, mesh }: ServiceView): boolean =>
 export function findMoveObstacle(service: ServiceView): Required<Cause> | null {
   const Spec = effectiveSpecOf(service.body)
   const mount = classifyMounts(Spec).find(
-    (one) => writesData(one) || (one.isBind && one.class !== 'disposable'),
+    (one) => writesData(one) || one.isColocated || (one.isBind && one.class !== 'disposable'),
   )
   if (mount !== undefined) {
     const why = `its tasks have ${mount.source} of their node mounted`

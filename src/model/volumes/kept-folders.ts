@@ -1,8 +1,10 @@
 // Finds the bind mounts that are kept as volumes are. The name of such a volume is its path.
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { memoize } from '../catalog-object.ts'
+import type { ServiceSpec } from '../docker.ts'
 import { cleanPath, pathsDownTo } from '../formats/posix-path.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
+import { scaleLabel } from '../labels/traffic-labels.ts'
 import { serviceById, serviceView, stackOfService, type ServiceView } from '../service.ts'
 import { modeView } from '../service-mode.ts'
 import { classifyMounts, maxVolumeNameLength, writesData, type ClassifiedMount } from './mounts.ts'
@@ -23,9 +25,9 @@ const isKeepable = ({ class: kind, source }: ClassifiedMount): boolean =>
  * Whether a service runs at most one task at a time. It asks the spec, because the view of a stopped
  * service has no replicas, however many it starts with.
  */
-function hasOneReplica({ body, mesh }: ServiceView): boolean {
-  const mode = modeView(body.Spec.Mode)
-  if (mode.kind === 'replicated') return mode.replicas <= 1 && mesh.traffic.scale === null
+export function hasOneReplica({ Mode, Labels }: ServiceSpec): boolean {
+  const mode = modeView(Mode)
+  if (mode.kind === 'replicated') return mode.replicas <= 1 && Labels?.[scaleLabel] === undefined
   return mode.kind === 'replicated-job' && Math.min(mode.maxConcurrent, mode.completions) <= 1
 }
 
@@ -41,10 +43,12 @@ const nestingScopeOf = (service: ServiceView): string =>
 const writtenFolders = (mounts: readonly ClassifiedMount[]): ClassifiedMount[] =>
   mounts.filter((mount) => isKeepable(mount) && writesData(mount))
 
-const writtenFoldersOf = memoize((service: ServiceView) =>
-  hasOneReplica(service) && !service.body.OneOff
-    ? writtenFolders(classifyMounts(service.body.Spec, 1, service.id))
-    : [],
+const writtenFoldersOf = memoize(({ id, body: { Spec, OneOff } }: ServiceView) =>
+  OneOff
+    ? []
+    : writtenFolders(classifyMounts(Spec, 1, id)).filter(
+        ({ isColocated }) => isColocated || hasOneReplica(Spec),
+      ),
 )
 
 const writtenFoldersByScope = memoize((objects: readonly StoredObject[]) => {
@@ -59,7 +63,7 @@ const writtenFoldersByScope = memoize((objects: readonly StoredObject[]) => {
 /**
  * Returns the mounts, with each bind mount of data described as a mount of its kept folder. That is the
  * outermost folder that a single replica of the stack writes to, so a service that only reads it gets
- * the same data. With several replicas the class is `replicated`, which gives no folder a home.
+ * the same data. Co-located replicas count as one. With others the class is `replicated`, which gives no folder a home.
  */
 export function withKeptFolders(
   catalog: CatalogReader,
@@ -68,7 +72,7 @@ export function withKeptFolders(
 ): readonly ClassifiedMount[] {
   const owner = service.body.OneOff && serviceById(catalog, service.body.OneOff.ServiceID)
   if (owner) return withKeptFolders(catalog, owner, mounts)
-  const isSingle = hasOneReplica(service)
+  const isSingle = hasOneReplica(service.body.Spec)
   const isReplicated = modeView(service.body.Spec.Mode).kind === 'replicated'
   if (!mounts.some(isKeepable) || !(isSingle || isReplicated)) return mounts
   const ofScope = writtenFoldersByScope(catalog.list('service')).get(nestingScopeOf(service))
@@ -76,7 +80,8 @@ export function withKeptFolders(
   const own = writtenFolders(mounts)
 
   return mounts.map((mount) => {
-    if (!isKeepable(mount) || !(isSingle || mount.isWritable)) return mount
+    const isKept = isSingle || mount.isColocated === true
+    if (!isKeepable(mount) || !(isKept || mount.isWritable)) return mount
     const path = cleanPath(mount.source)
     const holdsMount = (folder: string): boolean =>
       [...(ofScope?.get(folder) ?? []), ...own.filter((it) => cleanPath(it.source) === folder)]
@@ -86,6 +91,6 @@ export function withKeptFolders(
       mount.isWritable && !writesData(mount) ? undefined : pathsDownTo(path).find(holdsMount)
     if (source === undefined) return mount
     const subpath = source === path ? {} : { subpath: path.slice(source.length + 1) }
-    return { ...mount, class: isSingle ? 'kept' : 'replicated', source, device: source, ...subpath }
+    return { ...mount, class: isKept ? 'kept' : 'replicated', source, device: source, ...subpath }
   })
 }

@@ -1,4 +1,5 @@
 // Classifies the mounts of a service by what happens to their data when a task changes its node.
+import { parseJsonObject } from '#mesh/base/json.ts'
 import type { Mount } from '../container-spec.ts'
 import { expandTemplate, type TemplateContext } from '../container-template.ts'
 import { isDataPath, isSocket } from '../data-paths.ts'
@@ -15,7 +16,7 @@ import { effectiveTaskSpecOf } from '../anonymous-volumes.ts'
 /**
  * What happens to the data of a mount when its task changes its node.
  *
- * - `kept`: a local volume with a home.
+ * - `kept`: a local volume with a home. It has one replica, or co-located replicas.
  * - `replicated`: one local name in several replicas. Each node has a copy of its own. If the
  *   service got a home while it had one replica, that replica stays there.
  * - `per-node`: a local volume of a global service, or one whose name depends on the node.
@@ -38,10 +39,22 @@ export interface ClassifiedMount {
   readonly isExcluded: boolean
   /** Whether the source depends on the task's slot, so that each slot has its own. */
   readonly isPerSlot: boolean
+  /** Whether all replicas run on its home, and share it there; see `colocation.ts`. */
+  readonly isColocated?: true
   /** The `device` option of a local volume, such as the directory of `o=bind`. */
   readonly device?: string
   /** Where the mounted path lies in the kept folder `source`, if it is not that folder itself. */
   readonly subpath?: string
+}
+
+/** The label in which `meshctl stack deploy` lists the sources that a service's replicas share, as a JSON array. */
+export const colocatedLabel = 'meshd.stack.colocated'
+
+/** Returns the sources that `colocatedLabel` lists, as the spec's mounts write them. */
+export function colocatedSourcesOf({ Labels }: ServiceSpec): string[] {
+  const text = Labels?.[colocatedLabel]
+  const sources = text === undefined ? [] : parseJsonObject(`{"sources":${text}}`)?.['sources']
+  return Array.isArray(sources) ? sources.filter((source) => typeof source === 'string') : []
 }
 
 /** The names that Docker's `local` driver accepts. */
@@ -61,6 +74,7 @@ export const maxVolumeNameLength = 240
 export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): ClassifiedMount[] {
   const cached = readLabel(spec.Labels, 'mesh.volume.cache')
   const shared = readLabel(spec.Labels, 'mesh.volume.shared')
+  const colocated = isGlobal(spec.Mode) ? [] : colocatedSourcesOf(spec)
   const backup = backupSettingsOf(spec.Labels ?? {})
   const Service = { ID: serviceId, Name: spec.Name, Labels: spec.Labels ?? {} }
   const expand = (text: string) => expandSource(text, Service, isGlobal(spec.Mode) ? null : slot)
@@ -74,19 +88,27 @@ export function classifyMounts(spec: ServiceSpec, slot = 1, serviceId = ''): Cla
     const local = text.length > maxVolumeNameLength ? 'per-node' : localClassOf(spec, scope)
     const isShared = storage !== 'disposable' && selectsMount(shared, mount.Target)
     const lastingClass = isShared ? 'shared' : storage === 'local' ? local : storage
+    const kind = isDisposable ? 'disposable' : lastingClass
+    const isColocated =
+      colocated.includes(mount.Source ?? '') && scope === 'service' && mayHaveHome(kind)
     const device = mount.VolumeOptions?.DriverConfig?.Options?.['device']
     return {
-      class: isDisposable ? 'disposable' : lastingClass,
+      class: isColocated && kind === 'replicated' ? 'kept' : kind,
       source: text,
       target: mount.Target,
       isWritable: mount.ReadOnly !== true,
       isBind: storage === 'bind',
       isExcluded: backup.isOff || selectsMount(backup.exclude, mount.Target),
       isPerSlot: scope === 'slot',
+      ...(isColocated && { isColocated }),
       ...(storage === 'local' && device && { device: expand(device).text }),
     }
   })
 }
+
+/** Whether a mount of this class is on a node's own disk, under one name on all nodes. */
+export const mayHaveHome = (kind: MountClass): boolean =>
+  kind === 'kept' || kind === 'replicated' || kind === 'bind'
 
 /** Classifies the mounts of a task. An update may have given its service other mounts since. */
 export const classifyTaskMounts = (task: TaskView, service: ServiceView): ClassifiedMount[] =>

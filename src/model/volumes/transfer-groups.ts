@@ -38,7 +38,7 @@ export interface RunningTransfer {
 /** Volumes of one home that share tasks, directly or through each other. */
 export interface VolumeGroup {
   readonly volumes: readonly VolumeView[]
-  /** One entry for each task that the services want on these volumes, now or in a later run. */
+  /** One entry for each task that the services want on these volumes, now or in a later run. Co-located replicas share one. */
   readonly users: readonly { readonly service: ServiceView; readonly slot: number }[]
 }
 

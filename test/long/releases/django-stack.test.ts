@@ -11,6 +11,7 @@ import { importImage } from '#test/support/docker/program-image.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { buildShop, importBaseImages, migration } from './django-images.ts'
+import { ordersTable, orderView, worker } from './django-orders.ts'
 import {
   assertSettled,
   deployUntil,
@@ -19,38 +20,6 @@ import {
   place,
   readStack,
 } from './interruptions.ts'
-
-/** An order is a file in the uploads, a row, and an entry in the worker's queue. */
-const orderView = (tag: string): string => String.raw`
-import socket
-def order(request, number):
-    with open('/uploads/%d' % number, 'x') as upload:
-        upload.write('order %d' % number)
-    connection.cursor().execute('insert into orders values (%s)', [number])
-    with socket.create_connection(('redis', 6379)) as redis:
-        redis.sendall(b'rpush orders %d\r\n' % number)
-        assert redis.recv(99).startswith(b':')
-    return HttpResponse('${tag}')
-urlpatterns.append(path('orders/<int:number>', order))
-`
-
-/** Copies each upload into its row. */
-const worker = String.raw`
-import signal, socket
-from django.db import connection
-stops = []
-signal.signal(signal.SIGTERM, lambda *_: stops.append(True))
-redis = socket.create_connection(('redis', 6379)).makefile('rwb')
-while not stops:
-    redis.write(b'blpop orders 0.2\r\n')
-    redis.flush()
-    if redis.readline() == b'*2\r\n':
-        number = int([redis.readline() for _ in range(4)][-1])
-        with open('/uploads/%d' % number) as upload:
-            connection.cursor().execute('update orders set upload = %s where id = %s', [upload.read(), number])
-`
-
-const ordersTable = 'create table orders (id int primary key, upload text)'
 
 /** By tag, what a release appends to the sources, and the cause that its deploy must show. */
 const releases = {

@@ -39,7 +39,8 @@ function homeConstraintsFor(spec: ServiceSpec, nodes?: ReadonlyMap<string, strin
   const data = classifyMounts(spec).filter(writesData)
   const isSingle = (spec.Mode?.Replicated?.Replicas ?? 0) === 1
   const isKept = (mount: ClassifiedMount): boolean =>
-    !mount.isPerSlot && (mount.class === 'kept' || (mount.class === 'bind' && isSingle))
+    !mount.isPerSlot &&
+    (mount.class === 'kept' || (mount.class === 'bind' && (isSingle || mount.isColocated === true)))
   return data.some(isKept) ? [...(spec.TaskTemplate.Placement?.Constraints ?? [])] : []
 }
 

@@ -6,6 +6,7 @@ import { withReplicas } from '#model/service.ts'
 import { isJob } from '#model/jobs/job.ts'
 import { modeView } from '#model/service-mode.ts'
 import type { Diagnostics } from '../syntax/diagnostics.ts'
+import { describeColocation } from './colocation.ts'
 import { withDefaultRestart } from './default-restart.ts'
 import { isStopOrder, withJobReruns } from './dependencies.ts'
 import { withFileAttributes } from './file-attributes.ts'
@@ -86,7 +87,7 @@ export interface ServiceStep extends StackService {
   readonly changes: readonly SpecChange[]
   /** The names of the jobs and databases before which the service stops. */
   readonly stopsBefore?: readonly string[]
-  /** What an update does to the kept anonymous volumes, as lines of the plan. */
+  /** What the step does to kept anonymous volumes and to shared ones, as lines of the plan. */
   readonly volumeNotes?: readonly string[]
 }
 
@@ -281,7 +282,10 @@ function planService(
   const service = stack.isSwarmCompatible ? written : withDefaults(written, stack, served)
   const spec = withReferences(service.spec, state.data, current?.Spec.TaskTemplate.ForceUpdate)
   warnOfHostAccess(service, served, diagnostics)
-  if (current === undefined) return { ...service, spec, action: 'create', id: '', changes: [] }
+  const sharing = describeColocation(spec, served)
+  if (current === undefined) {
+    return { ...service, spec, action: 'create', id: '', changes: [], volumeNotes: sharing }
+  }
 
   const remedy = `remove it first with \`meshctl service rm ${Name}\``
   if (current.Spec.Labels?.[namespaceLabel] !== stack.name) {
@@ -309,7 +313,7 @@ function planService(
   const ifUnchanged = needsRun ? 'rerun' : 'keep'
   // A guard that an unfinished deploy still holds goes when this one has succeeded.
   const action = changes.length > 0 || current.Deploy?.HoldsGuard ? 'update' : ifUnchanged
-  const volumeNotes = describeKeptPaths(current, spec)
+  const volumeNotes = [...describeKeptPaths(current, spec), ...sharing]
   return { ...service, spec, action, id: current.ID, changes, volumeNotes }
 }
 

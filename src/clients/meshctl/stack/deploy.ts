@@ -13,6 +13,7 @@ import { hasRouteLabels, printUrls } from '../output/service-urls.ts'
 import { waitOptions, withRouteCheck, type WaitOptions } from '../rollout/wait.ts'
 import { FlagValues } from '../flags/flag-values.ts'
 import type { Session } from '../session/session.ts'
+import { colocateReplicas } from './colocation.ts'
 import { withExposedPorts } from './exposed-ports.ts'
 import { findPortRisks } from './port-risks.ts'
 import { resolveImages } from './resolve-images.ts'
@@ -158,7 +159,8 @@ async function planDeploy(
 
   const diagnostics = new Diagnostics()
   const routed = await withExposedPorts(session, pinned, isDryRun, diagnostics)
-  const stack = withWriters(await withTraefikSiteDefaults(session, routed), wait.acceptedRisks)
+  const placed = await colocateReplicas(session, routed, state)
+  const stack = withWriters(await withTraefikSiteDefaults(session, placed), wait.acceptedRisks)
   const plan = orFail(io, diagnostics, planDeployment(stack, state, { prunes }, diagnostics))
   await validatePlan(session, plan, { prunes, isConfined })
   return { stack, state, plan, registryAuths }

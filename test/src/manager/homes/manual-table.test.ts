@@ -60,7 +60,7 @@ const examples: Record<string, Example[]> = {
   ],
   'A volume for each replica': [{ mounts: volume('data-{{.Task.Slot}}'), replicas: 2 }],
   'A volume in `mesh.backup.exclude`': [labelled('mesh.backup.exclude', volume('data'))],
-  'A volume or a folder of several': [volume('data'), bind('/srv/pg')].flatMap((mounts) => [
+  'A volume or a folder of other': [volume('data'), bind('/srv/pg')].flatMap((mounts) => [
     { mounts, replicas: 2 },
     { mounts, Mode: { Global: {} } },
   ]),

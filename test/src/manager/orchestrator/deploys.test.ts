@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { dependsOnLabel } from '#model/dependencies.ts'
 import { readSet } from '#model/releases/rollback-target.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
+import { colocatedLabel } from '#model/volumes/mounts.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { volumeMount } from '../homes/home-cluster.ts'
 import { after, Labels, Shop } from './shop.ts'
@@ -432,3 +433,40 @@ test('a deploy judges a service outside its files that a replaced release has be
   shop.wait(10_000)
   assert.deepEqual([shop.newest.State, shop.started], ['went back', former])
 })
+
+/** A shop with three replicas that share their files, and whose release of them has begun. */
+function shopWithReplicas(image: string): Shop {
+  const shop = new Shop()
+  const labels = { ...Labels, [colocatedLabel]: '["files"]' }
+  shop.deploy('app', { replicas: 3, mounts: [volumeMount('files')], Labels: labels })
+  shop.wait(10_000)
+  shop.startRelease({ app: image })
+  shop.converge()
+  return shop
+}
+
+const appsOf = (shop: Shop) => shop.started.filter((it) => it.startsWith('app'))
+
+test('replicas that share files go back without a comparison while an old one runs', () => {
+  const shop = shopWithReplicas('bad')
+  for (let round = 0; round < 4; round++) shop.wait(6000)
+  assert.deepEqual([shop.newest.State, appsOf(shop)], ['went back', Array(3).fill('app db')])
+})
+
+for (const [change, state] of [
+  ['', 'went back'],
+  ['other', 'paused'],
+] as const) {
+  test(`after the last old replica has stopped, their files are compared, and the release ${state}`, () => {
+    const shop = shopWithReplicas('v2')
+    assert.deepEqual(appsOf(shop), ['app v2', 'app v2'], 'the last waits for the digest')
+    shop.answerOnce()
+    assert.deepEqual(appsOf(shop), Array(3).fill('app v2'))
+
+    shop.report(shop.tasksOf('app').at(-1) ?? assert.fail(), 'failed')
+    shop.converge()
+    shop.answer({ app: change })
+    for (let round = 0; round < 4; round++) shop.wait(6000)
+    assert.equal(shop.newest.State, state)
+  })
+}
