@@ -11,7 +11,7 @@ import { routerNameOf } from './route-sites.ts'
 import type { SwitchFacts } from './switch-plan.ts'
 
 /** A router that leads to the host, and what the operator must change in its application. */
-interface HostTarget {
+export interface HostTarget {
   readonly router: ApiRouter
   readonly advice: string
 }

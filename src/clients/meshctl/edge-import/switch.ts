@@ -1,6 +1,6 @@
 // `meshctl edge import --switch` and `--back`.
 import { isLoopbackIp } from '#mesh/base/ip-address.ts'
-import { mergeConcerns } from '../migration/plan.ts'
+import { mergeConcerns, type Plan } from '../migration/plan.ts'
 import { firewallConcerns } from '../migration/reachability.ts'
 import { approvePlan, printPlan, runSteps, type PlanFlags } from '../migration/run-plan.ts'
 import { SiteCheck, type SiteCheckOptions } from '../migration/site-check.ts'
@@ -15,13 +15,13 @@ import { CommandError, exitCodes, toCommandError } from '../session/command-erro
 import { confirm, nodeName } from '../session/session.ts'
 import { readComposeEdits } from './compose-edits.ts'
 import { getFromEngine } from './find-traefik.ts'
-import { findHostTargets } from './host-targets.ts'
+import { findHostTargets, type HostTarget } from './host-targets.ts'
 import { causeOf, findLostRoutes, previewImport, type ImportFacts } from './import-facts.ts'
 import { storedFormOf } from './import-plan.ts'
 import { printImportPreview, printWatcherAdvice, type ImportContext } from './import-settings.ts'
 import { warnOfLostRenewals } from './renewal-warning.ts'
 import { routerNameOf, siteNamesOf, sitesOfRouters } from './route-sites.ts'
-import { planReturn, planSwitch, type SwitchFacts } from './switch-plan.ts'
+import { planReturn, planSwitch, type SwitchFacts, type SwitchPlan } from './switch-plan.ts'
 import type { SwitchContext } from './switch-steps.ts'
 import { describeNewAddresses } from './traefik-callers.ts'
 import { readContainer, readPeers, type TraefikContainer } from './traefik-container.ts'
@@ -29,6 +29,17 @@ import { readContainer, readPeers, type TraefikContainer } from './traefik-conta
 /** The flags of a switch in either direction. */
 export interface SwitchFlags extends PlanFlags {
   readonly timeoutMs: number
+}
+
+/** A switch as the cluster has previewed it. */
+interface PreviewedSwitch extends SwitchPlan {
+  readonly facts: SwitchFacts
+  readonly preview: AccessPreview
+  /** All steps, with the concerns of the switch, of the preview and of the firewall. */
+  readonly plan: Plan<SwitchContext>
+  /** The routers that Traefik serves and the edge would not. */
+  readonly broken: readonly ApiRouter[]
+  readonly hostTargets: readonly HostTarget[]
 }
 
 /**
@@ -41,11 +52,26 @@ export async function switchToEdge(
   importFacts: ImportFacts,
   flags: SwitchFlags,
 ): Promise<void> {
-  const { io } = context
   const facts = await readSwitchFacts(context, importFacts)
-  const { trial, handover, settings, aliases, awaitTraefik, ...concerns } = planSwitch(facts)
+  const previewed = await previewSwitch(context, facts)
+  if (!(await approveSwitch(context, previewed, flags))) return
 
-  const stored = storedFormOf(facts.imported.settings)
+  const run = await withSitesOf(context, previewed, flags)
+  await runSwitch(run, previewed, flags)
+
+  await printNextSteps(context, previewed)
+  try {
+    await run.sites.confirm()
+  } finally {
+    await warnOfLostRenewals(context, facts.imported)
+  }
+}
+
+/** Plans the switch, and asks the cluster what it would change. */
+async function previewSwitch(context: ImportContext, facts: SwitchFacts): Promise<PreviewedSwitch> {
+  const planned = planSwitch(facts)
+  const { trial, handover, settings, aliases } = planned
+
   // A disabled edge knows no containers, so the preview names their node even if its options stay.
   const Containers = settings.Containers?.length
     ? settings.Containers
@@ -57,6 +83,7 @@ export async function switchToEdge(
   )
   const { Routes = [] } = preview
   const lost = await findLostRoutes(context, facts, Routes)
+
   const ports = facts.imported.settings.EntryPoints.flatMap(
     ({ Port, Protocol, IsInternal, Listen }) =>
       IsInternal || Listen?.every(isLoopbackIp) ? [] : { port: Port, protocol: Protocol },
@@ -65,30 +92,37 @@ export async function switchToEdge(
   const hostTargets = findHostTargets(facts, Routes)
   const notes = hostTargets.map(({ advice }) => advice)
 
-  const plan = {
-    ...mergeConcerns([
-      concerns,
-      { risks: [...risks, ...facts.bindingRisks], notes },
-      lost,
-      firewall,
-    ]),
-    steps: [...trial, ...handover],
-  }
-  printImportPreview(context, preview, flags)
-  printPlan(io, 'The switch will:', plan, flags)
-  for (const router of lost.broken) context.printed.add(causeOf(router))
-  // The question comes after the comparison.
-  if (!(await approvePlan(context, plan, { ...flags, yes: true }))) return
+  const concerns = [planned, { risks: [...risks, ...facts.bindingRisks], notes }, lost, firewall]
+  const plan = { ...mergeConcerns(concerns), steps: [...trial, ...handover] }
+  return { ...planned, facts, preview, plan, broken: lost.broken, hostTargets }
+}
 
-  // The probes must not ask again about a loss or an opening that the operator has accepted.
-  const { accept = [], timeoutMs } = flags
-  const retained = Routes.filter(
+/** Prints the plan, and returns whether it may run. The question comes later, after the comparison. */
+async function approveSwitch(
+  context: ImportContext,
+  { preview, plan, broken }: PreviewedSwitch,
+  flags: SwitchFlags,
+): Promise<boolean> {
+  printImportPreview(context, preview, flags)
+  printPlan(context.io, 'The switch will:', plan, flags)
+  for (const router of broken) context.printed.add(causeOf(router))
+  return approvePlan(context, plan, { ...flags, yes: true })
+}
+
+/** Returns the context of the steps. Its probes do not ask again about a loss or an opening that is accepted. */
+function withSitesOf(
+  context: ImportContext,
+  { facts, preview, broken, hostTargets }: PreviewedSwitch,
+  { accept = [], timeoutMs }: SwitchFlags,
+): Promise<SwitchContext> {
+  const stored = storedFormOf(facts.imported.settings)
+  const retained = (preview.Routes ?? []).filter(
     (it) => it.State === 'active' || !accept.includes(`route:${routerNameOf(it)}`),
   )
-  const run = await withSites(context, facts.node, sitesOfRouters(retained, stored), {
+  return withSites(context, facts.node, sitesOfRouters(retained, stored), {
     timeoutMs,
     accept,
-    dead: siteNamesOf(lost.broken, stored),
+    dead: siteNamesOf(broken, stored),
     opening: siteNamesOf(openingRoutersOf(preview), stored),
     remedies: hostTargets.map(({ router, advice }) => ({
       sites: siteNamesOf([router], stored),
@@ -96,11 +130,20 @@ export async function switchToEdge(
     })),
     isResumed: !facts.container.info.State.Running,
   })
+}
+
+/** Compares both proxies, asks the operator, and hands the ports over. */
+async function runSwitch(
+  run: SwitchContext,
+  { facts, trial, handover, awaitTraefik }: PreviewedSwitch,
+  { yes }: SwitchFlags,
+): Promise<void> {
   const resumeHint = 'repeat the command, or go back with `meshctl edge import --back`'
   const untouched = 'Traefik was not changed'
-  await runSteps(io, trial, run, { isBack: false, undone: untouched, resumeHint })
-  if (!flags.yes) {
-    await confirm(context, `Stop ${facts.container.name}, and switch to the edge?`).catch(
+  await runSteps(run.io, trial, run, { isBack: false, undone: untouched, resumeHint })
+
+  if (!yes) {
+    await confirm(run, `Stop ${facts.container.name}, and switch to the edge?`).catch(
       (error: unknown) => {
         const { exitCode, text } = toCommandError(error)
         throw new CommandError(exitCode, {
@@ -110,16 +153,25 @@ export async function switchToEdge(
       },
     )
   }
-  await runSteps(io, handover, run, {
+
+  await runSteps(run.io, handover, run, {
     isBack: false,
     undone: 'Traefik runs again',
     awaitUndone: () => awaitTraefik(run),
     resumeHint,
   })
+}
 
+/** Prints the way back, and what the operator has still to change. */
+async function printNextSteps(
+  context: ImportContext,
+  { facts, settings }: PreviewedSwitch,
+): Promise<void> {
+  const { client, io } = context
   io.out("The edge has taken Traefik's place. `meshctl edge import --back` undoes that.\n")
   io.out('That needs the stopped container, which `docker system prune` would delete.\n')
-  const statuses = await context.client.call('GET /mesh/edge/aliases')
+
+  const statuses = await client.call('GET /mesh/edge/aliases')
   const onNode = statuses.filter(({ Node }) => Node === facts.node.ID)
   for (const line of describeNewAddresses(facts.container, onNode)) io.out(`${line}\n`)
 
@@ -127,11 +179,6 @@ export async function switchToEdge(
   const edits = await readComposeEdits(io, facts.container)
   const heading = 'Make these edits, or the next `docker compose up` tries to start Traefik:'
   if (edits.length > 0) io.out(`${[heading, ...edits].join('\n  ')}\n`)
-  try {
-    await run.sites.confirm()
-  } finally {
-    await warnOfLostRenewals(context, facts.imported)
-  }
 }
 
 /** Lists the routers that Traefik has kept closed, each with only the entry point on which it opens. */
