@@ -125,7 +125,7 @@ export async function startApi(
     dialApi: failDial,
     dialStream: failDial,
     membership: { leave: async () => {}, recover: async () => '', takeOver: async () => {} },
-    succession: { formerMembership: null, foreignNodes: new Set(), statement: null },
+    succession: { formerMembership: null, isForeign: async () => false, statement: null },
     clock: systemClock,
     random: systemRandom,
     log: silentLog,

@@ -490,15 +490,15 @@ async function askNode(
   }
   if (!context.isManager) return { kind: 'skipped' }
 
-  const result = await context.fanOut.queryRemote(id, {
-    ...slowQueryLimits,
-    path: `/mesh/doctor/self?index=${appliedIndex}&programs=${programs.join()}`,
-    schema: responseSchema,
-  })
-  if ('error' in result) {
-    const isForeign = context.deps.succession.foreignNodes.has(id)
-    return { kind: 'silent', ...result, ...(isForeign && { isForeign }) }
-  }
+  const [result, isForeign] = await Promise.all([
+    context.fanOut.queryRemote(id, {
+      ...slowQueryLimits,
+      path: `/mesh/doctor/self?index=${appliedIndex}&programs=${programs.join()}`,
+      schema: responseSchema,
+    }),
+    context.deps.succession.isForeign(id),
+  ])
+  if ('error' in result) return { kind: 'silent', ...result, ...(isForeign && { isForeign }) }
   const { startedAtMs, endedAtMs, observation } = result.value
 
   // The offset and the round-trip delay, as in NTP (RFC 5905 §8).

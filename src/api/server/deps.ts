@@ -141,7 +141,7 @@ export interface ApiDeps extends UsageSources {
   readonly dialStream: (node: NodeId) => NodeEndpoint
   readonly fanOut: FanOut
   readonly membership: MembershipCommands
-  readonly succession: Pick<SuccessionWatch, 'formerMembership' | 'foreignNodes' | 'statement'>
+  readonly succession: Pick<SuccessionWatch, 'formerMembership' | 'isForeign' | 'statement'>
   readonly diagnostics: DiagnosticSources
   readonly clock: Clock
   readonly random: Random

@@ -92,8 +92,6 @@ const remember = (
 
 /** Asks the absent members of a running node, and answers the nodes of its former cluster. */
 export class SuccessionWatch implements Disposable {
-  /** The absent members at whose address a node of another cluster has answered last. */
-  readonly foreignNodes = new Set<string>()
   readonly formerMembership: FormerMembership | null
   /** The statement because of which this node is stopping its tasks, if there is one. */
   statement: Succession | null = null
@@ -137,6 +135,15 @@ export class SuccessionWatch implements Disposable {
     return wasMember && succession?.formerClusterId === clusterId
       ? { kind: 'foreign', succession }
       : { kind: 'foreign' }
+  }
+
+  /** Asks an absent member whether a node of another cluster answers at its address. */
+  async isForeign(id: NodeId): Promise<boolean> {
+    const { node, ask } = this.#deps
+    const member = peersOf(node.members, node.self).find((it) => it.node === id)
+    if (member === undefined || this.#isPresent(member)) return false
+    const reply = await ask(member.controlAddress, { clusterId: node.identity.clusterId })
+    return reply?.kind === 'foreign'
   }
 
   /**
@@ -184,9 +191,6 @@ export class SuccessionWatch implements Disposable {
   async #ask(member: MemberAddress): Promise<void> {
     const { identity } = this.#deps.node
     const reply = await this.#deps.ask(member.controlAddress, { clusterId: identity.clusterId })
-    if (reply?.kind === 'foreign') this.foreignNodes.add(member.node)
-    else this.foreignNodes.delete(member.node)
-
     const statement = statementIn(reply)
     if (this.#scope.disposed || statement === undefined) return
     if (statement.clusterId === this.#overruled || !supersedes(statement, identity)) return

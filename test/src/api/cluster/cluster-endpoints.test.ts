@@ -210,7 +210,7 @@ test('a manager leaves by force although it has become the last manager meanwhil
 
 test('a former manager that is still stopping says so in the doctor, and may leave', async () => {
   const statement = { manager: 'n2' } as Succession
-  const succession = { formerMembership: null, foreignNodes: new Set<string>(), statement }
+  const succession = { formerMembership: null, isForeign: async () => false, statement }
   const membership = { leave: async () => {}, recover: async () => '', takeOver: async () => {} }
   await using server = await startApi({ succession, membership }, { nodes: ['n1'] })
   assert.match((await server.call('GET', '/mesh/doctor')).text, /n2 has recovered its cluster/)

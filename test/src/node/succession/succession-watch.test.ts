@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
+import { nodeId } from '#mesh/base/ids.ts'
 import { silentLog } from '#mesh/base/log.ts'
 import { createRootCa } from '#mesh/identity/certificate-authority.ts'
 import { signSuccession } from '#mesh/identity/succession.ts'
@@ -131,4 +132,19 @@ test('only a node that has left the lost cluster hands the statement out', async
   assert.deepEqual(await answerInNewCluster(), foreign(statement))
   await saveFormerMembership(deps.disk, { clusterId: 'c'.repeat(25), nodeId: 'n1' })
   assert.deepEqual(await answerInNewCluster(), { kind: 'foreign' })
+})
+
+test('a node that has only just started can tell that an absent member is in another cluster', async () => {
+  const { deps, peer } = formerNode('manager')
+  using watch = await SuccessionWatch.start(deps)
+  for (const [state, reply, expected] of [
+    ['dead', foreign(), true],
+    ['dead', { kind: 'member' }, false],
+    ['dead', null, false],
+    ['alive', foreign(), false],
+  ] as const) {
+    Object.assign(peer, { state, reply })
+    assert.equal(await watch.isForeign(nodeId('n2')), expected)
+  }
+  assert.equal(peer.asked, 3)
 })
