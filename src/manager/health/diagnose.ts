@@ -116,11 +116,13 @@ function joinConsequences(
     const all = [finding, ...(byCause.get(finding) ?? [])]
     const main = all.filter(({ hasMainRemedy }) => hasMainRemedy)
     const advising = main.length > 0 ? [finding, ...main] : all
+    const [cause = '', ...effects] = new Set(all.map(({ what, why }) => withCause(what, why)))
     return {
       ...finding,
       severity: all.some(isError) ? 'error' : 'warning',
-      what: [...new Set(all.map(({ what, why }) => withCause(what, why)))].join('; meanwhile, '),
+      what: effects.length > 0 ? `${cause}. Meanwhile:` : cause,
       why: '',
+      effects,
       hint: [...new Set(advising.map(({ hint }) => hint))].join('; or else, '),
     }
   })

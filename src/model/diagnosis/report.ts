@@ -18,12 +18,17 @@ export interface Finding extends Problem {
    * node, advice on its route or its overdue backup only distracts.
    */
   readonly hasMainRemedy?: boolean
+  /** What follows from this finding's outage. */
+  readonly effects?: readonly string[]
   /** Lets the dashboard show the finding beside the object that it concerns. */
   readonly topic?: FindingTopic
 }
 
 /** The edge while it is off, a backup target by its name, or the newest release of a stack. */
 type FindingTopic = 'disabled-edge' | `backup-target/${string}` | `release/${string}`
+
+/** Starts each effect in the `Problem` of an outage. */
+export const effectSeparator = '\n- '
 
 /** A finding in a response. */
 export interface ApiFinding {
@@ -41,11 +46,12 @@ export const toApiFinding = ({
   what,
   why,
   hint,
+  effects = [],
   topic,
 }: Finding): ApiFinding => ({
   Severity: severity,
   Nodes: nodes,
-  Problem: printable(withCause(what, why)),
+  Problem: [withCause(what, why), ...effects].map((it) => printable(it)).join(effectSeparator),
   Remedy: hint,
   ...(topic && { Topic: topic }),
 })

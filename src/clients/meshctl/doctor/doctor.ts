@@ -1,6 +1,11 @@
 import { printable } from '#mesh/base/mesh-error.ts'
 import { ClientError, isTransient } from '../../api-client/client-error.ts'
-import { describeCleanReport, describeStatus, toApiFinding } from '#model/diagnosis/report.ts'
+import {
+  describeCleanReport,
+  describeStatus,
+  effectSeparator,
+  toApiFinding,
+} from '#model/diagnosis/report.ts'
 import { countOf } from '#model/formats/words.ts'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
@@ -96,10 +101,10 @@ function reportOfFailure(error: unknown): DoctorReport {
  */
 export function formatReport(report: DoctorReport, { verbose }: DoctorFlags = {}): string {
   const { Checks, Findings } = report
-  const findings = Findings.map(
-    ({ Severity, Problem, Remedy }) =>
-      `${Severity}: ${printable(Problem)}\n  try: ${printable(Remedy)}\n`,
-  )
+  const findings = Findings.map(({ Severity, Problem, Remedy }) => {
+    const lines = Problem.split(effectSeparator).map((line) => printable(line))
+    return `${Severity}: ${lines.join('\n  - ')}\n  try: ${printable(Remedy)}\n`
+  })
   const verdict = [...new Set(findings)].join('\n') || `${describeCleanReport(report)}\n`
   const notes = Checks.flatMap(({ Notes = [] }) => Notes).map(
     (note) => `note: ${printable(note)}\n`,

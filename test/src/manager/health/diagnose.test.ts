@@ -536,6 +536,13 @@ const cases: Readonly<Record<string, readonly [Faults, ...RegExp[]]>> = {
     },
     /^nodes warning: n3: meshd is starting/,
   ],
+  'a machine that has made a cluster of its own, and not its load': [
+    {
+      results: { n3: { ...silent, isForeign: true } },
+      isBlocked: (_, to, kind) => to === 'n3' && kind === 'gossip-udp',
+    },
+    /^nodes error: n3: the machine now belongs to another cluster/,
+  ],
   'a daemon that answers pings, but has not announced itself': [
     {
       size: 2,
@@ -916,7 +923,7 @@ test('the finding about a lost home names what waits, and has one remedy', () =>
   const [{ Problem, Remedy } = assert.fail()] = reportOf(faults, checks).Findings
   assert.match(
     Problem,
-    /^c: no response .* db waits for volume data \(no backup\).*a task waits for c/,
+    /^c: no response .*\n- .* db waits for volume data \(no backup\)[^]*\n- a task waits for c/,
   )
   assert.match(Remedy, /^start c again, which loses nothing; if it is lost, [^;]*$/)
 })
@@ -926,7 +933,7 @@ test('what follows from the outage of a node is part of its finding', () => {
   const faults: Faults = { results: { n3: silent }, isBlocked: (_, to) => to === 'n3' }
   const { Findings, Checks } = reportOf(faults, checks)
   assert.equal(Findings.length, 2)
-  assert.match(Findings[0]?.Problem ?? '', /^n3: no response .*; meanwhile, a task waits for n3$/)
+  assert.match(Findings[0]?.Problem ?? '', /^n3: no response .*:\n- a task waits for n3$/)
   assert.match(Findings[0]?.Remedy ?? '', /; or else, move it$/)
   const separate = {
     Severity: 'error',
@@ -936,6 +943,16 @@ test('what follows from the outage of a node is part of its finding', () => {
   }
   assert.deepEqual(Findings[1], { Check: 'a', ...separate })
   assert.equal(Checks.at(-1)?.Status, 'error')
+})
+
+test('each effect of an outage is printed on one line of its own', () => {
+  const forged = { ...waits('n3'), what: 'a name\n- from a worker' }
+  const checks = [...doctorChecks, checkOf('a', [], { findings: () => [waits('n3'), forged] })]
+  const faults: Faults = { results: { n3: silent }, isBlocked: (_, to) => to === 'n3' }
+  assert.match(
+    formatReport(reportOf(faults, checks)),
+    /^error: n3: .*\. Meanwhile:\n {2}- a task waits for n3\n {2}- a name.*worker\n {2}try: .*\n$/,
+  )
 })
 
 test('a daemon counts as starting only by its own word, and only while it gossips', () => {
