@@ -16,6 +16,7 @@ import type { ApiNode } from '#model/responses/objects.ts'
 import { adviseRestore, fallbacksOf } from '#model/volumes/advice.ts'
 import { listCopies } from '#model/volumes/copies.ts'
 import { updateVolume, volumesOf } from '#model/volumes/volume.ts'
+import { clusterValueFilterFor } from '../auth/readers.ts'
 import { retryOnContention, type ApiContext, type ApiHandler } from '../server/api-context.ts'
 import { conflict } from '../server/api-error.ts'
 import { anyCase, decodeLeniently } from '../server/decode.ts'
@@ -54,9 +55,10 @@ export const listNodes: ApiHandler<'GET /nodes'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   const view = await context.linearizableView()
   const { leader } = context.deps.node.leader()
+  const show = clusterValueFilterFor(view.catalog, request)
   const nodes = listObjects(view.catalog, 'node')
     .filter((node) => matchesFilters(node, filters))
-    .map((node) => renderNode(node, view, leader))
+    .map((node) => show(renderNode(node, view, leader)))
   const isDockerCli = request.req.headers['user-agent']?.startsWith('Docker-Client/') === true
   if (!isDockerCli) return sendJson(request, 200, nodes)
   const labelled = nodes.map((node) => withDiskState(node, view))
@@ -100,7 +102,8 @@ export function findNode(view: ClusterView, reference: string, self: string): St
 export const inspectNode: ApiHandler<'GET /nodes/{}'> = async (context, request) => {
   const view = await context.linearizableView()
   const node = findNode(view, request.reference, context.deps.node.self)
-  sendJson(request, 200, renderNode(node, view, context.deps.node.leader().leader))
+  const show = clusterValueFilterFor(view.catalog, request)
+  sendJson(request, 200, show(renderNode(node, view, context.deps.node.leader().leader)))
 }
 
 /** `POST /nodes/{id}/update`: changes the role, availability, name or labels. */

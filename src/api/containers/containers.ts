@@ -7,8 +7,7 @@ import { parseJsonObject } from '#mesh/base/json.ts'
 import { callersLabel } from '#model/labels/callers-label.ts'
 import { forwardingOptions, networksOf } from '#model/network.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
-import { withHiddenValues } from '#model/secrets/hidden-values.ts'
-import { checkReaderFilters, isReader } from '../auth/readers.ts'
+import { checkReaderFilters, isReader, textForReader } from '../auth/readers.ts'
 import { listAllEngineNetworks } from '../networks/lookup.ts'
 import { badRequest, conflict, forbidden } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
@@ -22,7 +21,7 @@ import {
   resolveForJoin,
   type JoinableNetwork,
 } from './bridges.ts'
-import { goStruct, parseLossless, toBody } from './lossless-json.ts'
+import { goStruct, parseLossless, toBody } from '../server/lossless-json.ts'
 import { pruneContainers } from './prune-containers.ts'
 import { redirectSockets, sendContainers, serveMountRequest } from './socket-mounts.ts'
 
@@ -54,6 +53,7 @@ export async function serveContainerRequest(
   else if (/^GET \/containers\/(?:[^/]+\/)?json\/?$/.test(route)) {
     return read(context, engine, request, isLimited)
   } else if (/^GET \/containers\/[^/]+\/top\/?$/.test(route)) await top(context, engine, request)
+  else if (/^GET \/containers\/[^/]+\/logs\/?$/.test(route)) await logs(context, engine, request)
   else if (isLimited) {
     await sendContainers(engine, request.req.url ?? '/', request.res, textForReader)
   } else return serveMountRequest(engine, request)
@@ -63,10 +63,20 @@ export async function serveContainerRequest(
 /** Matches the requests to the engine that a reader may send, except for logs, processes and statistics. */
 const readerDocuments = /^GET \/(?:system|volumes|images|containers\/(?:[^/]+\/)?json)(?:\/|$)/
 
-/** Returns the engine's response without the values that may be passwords. An error may be no JSON. */
-function textForReader(body: Buffer): string {
-  const document = parseLossless(body)
-  return document === null ? String(body) : JSON.stringify(withHiddenValues(document))
+/**
+ * Forwards `GET /containers/{id}/logs` to the engine. A reader gets no details, because those are the
+ * values of the variables and labels that the log driver's options name.
+ */
+function logs(
+  context: ApiContext,
+  engine: LocalEngine,
+  { caller, req, res, query }: EngineRequest,
+): Promise<void> {
+  if (isReader(context.localView().catalog, caller)) {
+    const allowed = new URLSearchParams([...query].filter(([name]) => name !== 'details'))
+    req.url = `${req.url?.split('?', 1)[0]}?${allowed.toString()}`
+  }
+  return engine.forward(req, res)
 }
 
 /**

@@ -7,7 +7,7 @@ import { badRequest, unavailable } from '../server/api-error.ts'
 import type { LocalEngine } from '../server/local-engine.ts'
 import { readBody } from '../server/request-body.ts'
 import type { RequestContext } from '../server/request-context.ts'
-import { goStruct, parseLossless, toBody } from './lossless-json.ts'
+import { goStruct, parseLossless, toBody } from '../server/lossless-json.ts'
 
 // Only the fields that matter here. A body that does not fit goes to the engine, which rejects it.
 const createSchema = goStruct({

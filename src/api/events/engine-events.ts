@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline'
 import { sleep, withTimeout, type Clock } from '#mesh/base/clock.ts'
 import { hiddenValue, shownLabelValue } from '#model/labels/shown-labels.ts'
 import { deadline } from '#platform/runtime/deadline.ts'
-import { parseLossless } from '../containers/lossless-json.ts'
+import { parseLossless } from '../server/lossless-json.ts'
 import { optionalTimeoutMs, type LocalEngine } from '../server/local-engine.ts'
 
 /** One event as a line of JSON, without its newline. */
@@ -113,14 +113,16 @@ interface EventFields {
   readonly Actor?: { readonly Attributes?: Record<string, string> | null }
 }
 
-/** Matches the attributes of a container's or an image's event that are no labels. */
+/** The types of events that have labels among their attributes. */
+const labelledTypes: ReadonlySet<string | undefined> = new Set(['container', 'image', 'daemon'])
+
+/** Matches the attributes of such an event that are no labels. */
 const engineAttribute = /^(?:name|oldName|image|exitCode|signal|execID|execDuration|height|width)$/
 
 /** Returns an event without the command of an exec, and without the labels that may be passwords. */
 export function lineForReader(line: string): string {
   const event = (parseLossless(Buffer.from(line)) ?? {}) as EventFields
-  const hasLabels = event.Type === 'container' || event.Type === 'image'
-  const attributes = (hasLabels && event.Actor?.Attributes) || {}
+  const attributes = (labelledTypes.has(event.Type) && event.Actor?.Attributes) || {}
   for (const [name, value] of Object.entries(attributes)) {
     if (!engineAttribute.test(name)) attributes[name] = shownLabelValue(name, value) ?? hiddenValue
   }

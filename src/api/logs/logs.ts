@@ -95,20 +95,22 @@ interface LogSelection {
 /** Writes lines in Docker's format: `[timestamp] [details] text`, one frame each. */
 async function streamLogs(
   context: ApiContext,
-  { req, res, query }: RequestContext,
+  { caller, req, res, query }: RequestContext,
   selection: LogSelection,
 ): Promise<void> {
   context.streams.acquire(res)
   const reader = new LogReader(context.deps, selection, closingSignal(req, res))
   const hasTimestamps = queryFlag(query, 'timestamps')
   const hasDetails = queryFlag(query, 'details')
+  // The log driver's attributes are the values of variables and labels.
+  const hasAttributes = !isReader(context.localView().catalog, caller)
   const kind = selection.isRaw ? 'raw' : 'multiplexed'
 
   res.writeHead(200, { 'content-type': `application/vnd.docker.${kind}-stream` })
   res.flushHeaders()
   for await (const line of reader.lines()) {
     const timestamp = hasTimestamps ? `${line.at} ` : ''
-    const details = hasDetails ? `${reader.detailsOf(line)} ` : ''
+    const details = hasDetails ? `${reader.detailsOf(line, hasAttributes)} ` : ''
     const text = selection.mask
       ? Buffer.from(selection.mask.apply(Buffer.from(line.text).toString()))
       : line.text
@@ -152,9 +154,9 @@ class LogReader {
   }
 
   /** Returns the log driver's attributes of a line, followed by the ids of its task. */
-  detailsOf({ task, attributes }: TaskLine): string {
+  detailsOf({ task, attributes }: TaskLine, hasAttributes: boolean): string {
     const details = this.#taskDetails.get(task) ?? ''
-    return attributes === '' ? details : `${attributes},${details}`
+    return hasAttributes && attributes !== '' ? `${attributes},${details}` : details
   }
 
   /**

@@ -5,6 +5,7 @@ import { overlayLabel, predefinedNetworks } from '#model/network.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { tasksOfNode, type TaskView } from '#model/task.ts'
 import type { ApiNetwork } from '#model/responses/objects.ts'
+import { isReader, textForReader, valueFilterFor } from '../auth/readers.ts'
 import { releaserScopeOf, visibleTo } from '../server/releaser-scope.ts'
 import type { ApiContext, ApiHandler } from '../server/api-context.ts'
 import { badRequest, notFound } from '../server/api-error.ts'
@@ -18,7 +19,7 @@ import {
 import { findObject, type Stored } from '../server/lookup.ts'
 import type { JsonFields } from '../server/local-engine.ts'
 import { queryFlag, writeJson, type RequestContext } from '../server/request-context.ts'
-import { sendList } from '../server/streaming.ts'
+import { closingSignal, sendList } from '../server/streaming.ts'
 import {
   clusterNetworksOf,
   findEngineNetwork,
@@ -38,6 +39,7 @@ const filterKeys = ['dangling', 'driver', 'id', 'label', 'name', 'scope', 'type'
 export const listNetworks: ApiHandler<'GET /networks'> = async (context, request) => {
   const filters = parseFilters(request.query, filterKeys)
   checkFilters(filters)
+  const show = valueFilterFor(context.localView().catalog, request)
   const canMatchEngine =
     !isReleaser(context, request) &&
     matchesFilter(filters, 'scope', (scope) => scope !== 'swarm') &&
@@ -46,7 +48,7 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
     readView(context),
     canMatchEngine ? listEngineNetworks(context, request.req.url) : [],
   ])
-  if (local === null && !context.isManager) return context.engine?.forward(request.req, request.res)
+  if (local === null && !context.isManager) return forwardRead(context, request)
 
   const ownTasks = tasksOfNode(view.catalog, context.deps.node.self)
   const cluster = clusterNetworksOf(view.catalog)
@@ -56,7 +58,20 @@ export const listNetworks: ApiHandler<'GET /networks'> = async (context, request
     .filter(({ body }) => body.Spec.Ingress !== true || !isTraefik(request))
   // An instance that was created with `--config-from` has no label that would hide it.
   const own = (local ?? []).filter(({ Name }) => !findNetwork(view, Name)?.body.Spec.Driver)
-  await sendList(request, [...cluster.map(renderNetwork), ...own], (one) => one)
+  await sendList(request, [...cluster.map(renderNetwork), ...own], show)
+}
+
+/** Lets the engine answer a read, and hides from a reader the values that may be passwords. */
+async function forwardRead(
+  context: ApiContext,
+  { caller, req, res }: RequestContext,
+): Promise<void> {
+  const { engine } = context
+  if (engine === null) return
+  if (!isReader(context.localView().catalog, caller)) return engine.forward(req, res)
+
+  const { status, body } = await engine.read(req.url ?? '/', closingSignal(req, res))
+  res.writeHead(status, { 'content-type': 'application/json' }).end(textForReader(body))
 }
 
 /** Whether the caller is a releaser, which sees neither the engine's networks nor the members of a network. */
@@ -165,7 +180,7 @@ export async function resolveNetwork(
  * serves as that id.
  */
 export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, request) => {
-  const { req, res, query, reference } = request
+  const { query, reference } = request
   const scope = query.get('scope') ?? ''
   const sendNodeLocal = (Name: string, Driver: string): void =>
     writeJson<Partial<ApiNetwork>>(request, 200, {
@@ -189,19 +204,20 @@ export const inspectNetwork: ApiHandler<'GET /networks/{}'> = async (context, re
   if (scope === 'local') {
     const local = findEngineNetwork(await listEngineNetworks(context), reference)
     if (local === undefined) throw notFound('network', reference)
-    return context.engine?.forward(req, res)
+    return forwardRead(context, request)
   }
 
   const found = await resolveNetwork(context, reference)
   if (found.kind === 'engine') {
-    if (scope !== 'swarm') return context.engine?.forward(req, res)
+    if (scope !== 'swarm') return forwardRead(context, request)
     if (found.network === undefined) throw notFound('network', reference)
     return sendNodeLocal(found.network.Name, found.network.Driver)
   }
 
   const { network, view } = found
+  const show = valueFilterFor(view.catalog, request)
   writeJson<ApiNetwork & JsonFields>(request, 200, {
-    ...renderNetwork(network),
+    ...show(renderNetwork(network)),
     ...renderNetworkDetails(network, view, queryFlag(query, 'verbose')),
     Containers: nullIfEmpty(await localContainers(context, network)),
   })

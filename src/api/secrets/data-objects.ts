@@ -1,5 +1,5 @@
 // Handlers for `/secrets` and `/configs`. No response holds the data of a secret, or anything derived from
-// that data.
+// that data. A reader does not get the data of a config either, because settings hold passwords.
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { deleteChange } from '#model/catalog-object.ts'
@@ -17,6 +17,7 @@ import type { EndpointName } from '#model/responses/endpoints/endpoints.ts'
 import type { ApiData } from '#model/responses/objects.ts'
 import { explainRollbackUse } from '#model/traffic/stable-version.ts'
 import { servicesRollingBackTo, servicesUsing } from '#model/secret-users.ts'
+import { isReader, valueFilterFor } from '../auth/readers.ts'
 import { releaserScopeOf, visibleTo } from '../server/releaser-scope.ts'
 import { retryOnContention, type ApiContext } from '../server/api-context.ts'
 import { ambiguous, badRequest, conflict, invalid, notFound } from '../server/api-error.ts'
@@ -48,7 +49,9 @@ export const listData: DataHandler<`GET /${DataKind}s`> = async (kind, context, 
   const found = currentData(catalog, kind)
     .filter((version) => matchesFilters(version, filters))
     .filter(visibleTo(catalog, request.caller))
-  await sendList(request, found, renderData, { hasLargeItems: kind === 'config' })
+  await sendList(request, found, rendererFor(catalog, request), {
+    hasLargeItems: kind === 'config',
+  })
 }
 
 function matchesFilters({ id, name, body }: DataView, filters: Filters): boolean {
@@ -61,10 +64,15 @@ function matchesFilters({ id, name, body }: DataView, filters: Filters): boolean
   )
 }
 
-function renderData({ kind, object, body }: DataView): ApiData {
-  const { Data: _data, ...withoutData } = body.Spec
-  const Spec = kind === 'secret' ? withoutData : body.Spec
-  return { ...renderMeta(object), Spec, Mesh: { Revision: body.Revision } }
+/** Returns the function that renders a secret or a config as the caller may see it. */
+function rendererFor(catalog: CatalogReader, request: RequestContext): (data: DataView) => ApiData {
+  const show = valueFilterFor(catalog, request)
+  const seesConfigData = !isReader(catalog, request.caller)
+  return ({ kind, object, body }) => {
+    const { Data: _data, ...withoutData } = body.Spec
+    const Spec = kind === 'config' && seesConfigData ? body.Spec : withoutData
+    return show({ ...renderMeta(object), Spec, Mesh: { Revision: body.Revision } })
+  }
 }
 
 /**
@@ -92,7 +100,7 @@ function findData(
 /** `GET /secrets/{id}` and `GET /configs/{id}`: one object. A secret's data is left out. */
 export const inspectData: DataHandler<`GET /${DataKind}s/{}`> = async (kind, context, request) => {
   const { catalog } = await context.linearizableView()
-  sendJson(request, 200, renderData(findData(catalog, kind, request)))
+  sendJson(request, 200, rendererFor(catalog, request)(findData(catalog, kind, request)))
 }
 
 /** `POST /secrets/create` and `POST /configs/create`: stores the first version under a new name. */

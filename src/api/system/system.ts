@@ -9,6 +9,7 @@ import { tasksOfNode } from '#model/task.ts'
 import type { ApiInfo, MeshInfo } from '#model/responses/system.ts'
 import { findPushedImage, manifestMediaType, manifestOf } from '#model/images/image.ts'
 import type { ApiWarning } from '#model/warnings.ts'
+import { clusterValueFilterFor } from '../auth/readers.ts'
 import { requireVisibleImage } from '../images/images.ts'
 import { specWarnings } from '../cluster/swarm-spec.ts'
 import { findCluster, renderCluster } from '../cluster/swarm.ts'
@@ -92,7 +93,8 @@ export const getInfo: ApiHandler<'GET /info'> = async (context, request) => {
   }
   const warnings = clusterWarnings(view, deps.node.self)
   const url = request.req.url ?? '/info'
-  sendJson(request, 200, await mergedInfo(context.engine, url, meshdFields, warnings))
+  const show = clusterValueFilterFor(view.catalog, request)
+  sendJson(request, 200, show(await mergedInfo(context.engine, url, meshdFields, warnings)))
 }
 
 /** Warnings about settings, blocked UDP and clock skew. */

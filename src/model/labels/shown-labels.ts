@@ -26,9 +26,10 @@ const middlewareOptions = anyOf(`
   headers.(?:framedeny|contenttypenosniff|browserxssfilter|addvaryheader)
 `)
 
-/** The labels that Docker, image builders and meshd write themselves. */
+/** The labels that Docker, image builders and meshd write themselves, and the cluster's settings. */
 const systemLabels = anyOf(`
-  com.docker org.opencontainers.image meshd.stack mesh.(?:cluster|node|task|service|slot)
+  com.docker org.opencontainers.image meshd.stack mesh.(?:cluster|node|task|service|slot|network|swarm-id)
+  mesh.allow-privileged mesh.volume.(?:placement|move-limit)
 `)
 
 /** Matches the labels whose values are shown, besides meshd's settings. An option includes the options below it. */

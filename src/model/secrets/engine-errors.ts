@@ -4,12 +4,12 @@ import { hiddenValue } from '../labels/shown-labels.ts'
 /** Matches the options in the error of a mount, such as those of a CIFS share. The cause follows them. */
 const mountOptions = /(?<=, data: ).*(?=: [^:]*$)/s
 
-/** Matches the error for a program whose name has a space, which is mostly a whole command line. */
+/** Matches the error for a program whose name is a whole command line, or a shell's `NAME=VALUE`. */
 const commandAsProgram =
-  /(?<=exec: \\?")(?<program>[^\s"]+)\s.*(?<cause>executable file not found|no such file or directory|permission denied).*/s
+  /(?<=exec: \\?")(?<program>[^\s"=]+[\s=]).*(?<cause>executable file not found|no such file or directory|permission denied).*/s
 
 /** Returns an engine's error without the options of a mount and the arguments of a command. */
 export const hideQuotedSpec = (error: string): string =>
   error
     .replace(mountOptions, hiddenValue)
-    .replace(commandAsProgram, `$<program> ${hiddenValue}": $<cause>`)
+    .replace(commandAsProgram, `$<program>${hiddenValue}": $<cause>`)

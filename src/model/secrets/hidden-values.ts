@@ -1,6 +1,7 @@
 // What a reader gets of Docker's objects. A Compose file puts the same passwords into variables, commands,
 // labels and the options of drivers, so a reader gets the names of these, and not their values.
 import { isJsonObject } from '#mesh/base/json.ts'
+import { splitKeyValue } from '../formats/key-value.ts'
 import { hiddenValue, shownLabelValue } from '../labels/shown-labels.ts'
 import { hideQuotedSpec } from './engine-errors.ts'
 
@@ -29,7 +30,15 @@ const ofText =
 const hideText = ofText(() => hiddenValue)
 const hideWords = ofList((words) => (words.length === 0 ? [] : [hiddenValue]))
 const hideCommand: FieldRule = (value) => hideText(value) ?? hideWords(value)
-const hideLabels = ofMap(shownLabelValue)
+const hideLabelMap = ofMap(shownLabelValue)
+/** Hides labels in the form `NAME=VALUE`, as `/info` has them. */
+const hideLabelList = ofList((entries) =>
+  entries.map((entry) => {
+    const [name, value] = splitKeyValue(entry)
+    return value === undefined ? name : `${name}=${shownLabelValue(name, value) ?? hiddenValue}`
+  }),
+)
+const hideLabels: FieldRule = (value) => hideLabelMap(value) ?? hideLabelList(value)
 const hideOptions = ofMap(() => null)
 
 /**
@@ -38,7 +47,7 @@ const hideOptions = ofMap(() => null)
  */
 const buildStep = /^(?:\/bin\/sh -c #\(nop\) +)?(?:(?:ARG|ENV) \w+=?|[A-Z]+ )/
 
-/** The rules by the name of a field. Services, tasks, containers, images and volumes use the same names. */
+/** The rules by the name of a field. All of Docker's objects use the same names. */
 const rules = new Map<string, FieldRule>(
   Object.entries({
     Env: ofList((entries) => entries.map((entry) => entry.replace(/=.*/s, `=${hiddenValue}`))),
@@ -49,8 +58,9 @@ const rules = new Map<string, FieldRule>(
     Cmd: hideCommand,
     Entrypoint: hideCommand,
     OnBuild: hideCommand,
-    // A container's program has the arguments too if its command was one word.
-    Path: ofText((path) => path.replace(/\s.*/s, ` ${hiddenValue}`)),
+    // A container's program has the arguments too if its command was one word, and is `NAME=VALUE` if
+    // the command was written for a shell.
+    Path: ofText((path) => path.replace(/([\s=]).*/s, `$1${hiddenValue}`)),
     Error: ofText(hideQuotedSpec),
     // The first word of a health check is its kind, such as `CMD`.
     Test: ofList((words) => (words.length > 1 ? [words[0] ?? '', hiddenValue] : [...words])),
@@ -68,7 +78,7 @@ const rules = new Map<string, FieldRule>(
 /** Recognises a number that keeps its digits. Node has the function, but TypeScript does not declare it yet. */
 const { isRawJSON } = JSON as unknown as { isRawJSON: (value: unknown) => boolean }
 
-/** Returns a copy of a service, task, container, image or volume, or of a list of them, as a reader gets it. */
+/** Returns a copy of one of Docker's objects, or of a list of them, as a reader gets it. */
 export function withHiddenValues<Value>(value: Value): Value {
   if (Array.isArray(value)) return value.map(withHiddenValues) as Value
   if (!isJsonObject(value) || isRawJSON(value)) return value

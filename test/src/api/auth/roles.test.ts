@@ -7,11 +7,16 @@ import { request, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { gunzipSync } from 'node:zlib'
+import type { LogLine } from '#model/container-status.ts'
 import { routes } from '#api/routes.ts'
+import { serviceByName } from '#model/service.ts'
 import { userCaOf, userRoles, type UserRole } from '#model/cluster/user.ts'
-import { toJson } from '#model/catalog-object.ts'
+import { toJson, type CatalogKind } from '#model/catalog-object.ts'
+import { kindsWhere } from '#model/kinds.ts'
 import { selfSigned } from '#test/support/acme/key-pairs.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
+import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { succeeded } from '#test/support/meshctl.ts'
 import { userCallerOf } from '../user-caller.ts'
 
 type Route = (typeof routes)[number]
@@ -21,6 +26,32 @@ type Canaries = Readonly<Record<string, string>>
 
 /** The roles of which each includes the role before it. */
 const rankedRoles = userRoles.filter((role) => role !== 'releaser')
+
+/** The kinds that hold no credential and no value of a spec. `plantCanaries` must mark each other kind. */
+const plainKinds: readonly CatalogKind[] = [
+  // Names, addresses and digests.
+  'address',
+  'image',
+  'image-tag',
+  'image-set',
+  'volume',
+  // It has only the ids of its specs, which are marked as `release-spec`.
+  'release',
+  // The texts of `doctor`, and public certificates.
+  'alerts',
+  'user',
+  // Counters, times and empty objects.
+  'data-name',
+  'fence',
+  'renewal-info',
+  'stack-deploy',
+]
+
+/** The log of every task. `--log-opt env=A` gives a line the value of that variable. */
+async function* taskLogs(): AsyncGenerator<LogLine> {
+  const at = '2026-01-01T00:00:00.000000000Z'
+  yield { at, stream: 'stdout', attributes: 'A=canary-of-variable', text: Buffer.from('up\n') }
+}
 
 const keyedRule = [
   'Host(`a.test`)',
@@ -45,6 +76,71 @@ async function send(server: ApiServer, method: string, path: string, more: objec
   return { status: response.statusCode, bytes: Buffer.concat(chunks) }
 }
 
+/** Deploys two releases of the stack `canary`, which differ in every value. */
+async function plantReleases({ socketPath }: ApiServer): Promise<void> {
+  for (const version of [1, 2]) {
+    const web = {
+      image: `released:${version}`,
+      environment: { A: `canary-of-variable-${version}` },
+      command: `serve -p canary-of-a-command-${version}`,
+      logging: { driver: 'splunk', options: { token: `canary-of-a-driver-${version}` } },
+      deploy: { labels: { key: `canary-of-a-label-${version}` } },
+      configs: ['settings'],
+    }
+    const configs = { settings: { content: `canary-of-config-${version}` } }
+    const input = JSON.stringify({ services: { web }, configs })
+    const words = 'stack deploy -d -c - canary'.split(' ')
+    await succeeded(meshctl(socketPath, words, { input, hasVirtualTime: true }))
+  }
+}
+
+/** Stores the credentials that only the leader writes, or that need a program of the host. */
+function plantLeadersObjects({ mesh }: ApiServer, ChainPem: string, KeyPem: string): void {
+  const { id, body } = serviceByName(mesh.view().catalog, 'canary') ?? assert.fail()
+  const Password = 'canary-of-backups'
+  const plant = (kind: CatalogKind, id: string, body: object): void =>
+    void mesh.apply([{ kind: 'create', object: { kind, id, claims: [], body: toJson(body) } }])
+
+  const schedule = { Schedule: '@daily', TimeZone: 'UTC' }
+  plant('backup-target', 'canary', { Name: 'canary', Address: 's3:host/a', ...schedule, Password })
+  plant('backup-access', 'canary/canary', { Nodes: [], Password })
+  plant('backup-repository', 'canary/canary', {
+    Target: 'canary',
+    Name: 'canary',
+    Volume: { ID: 'canary', Name: 'canary' },
+    Labels: { 'mesh.backup.dump': 'dump -p canary-of-a-label' },
+    Backups: [],
+  })
+
+  const home = { Name: 'canary', Home: mesh.self, Epoch: 1 }
+  plant('volume', 'canary', { ...home, Services: [id] })
+  plant('restore-point', 'canary', {
+    Id: 'canary',
+    Stack: 'canary',
+    Owner: 'canary',
+    Index: 1,
+    Specs: { [id]: body.Spec },
+    Volumes: [{ ID: 'canary', ...home }],
+    Omitted: [],
+    Phase: 'ready',
+    Step: 1,
+    StepAtMs: Date.now(),
+    FinishedAtMs: Date.now(),
+  })
+  const step = { Version: 1, Since: 1, Step: 0, Percent: 10 }
+  plant('traffic', id, { Canary: { ...step, Previews: ['canary-of-secret'] } })
+
+  plant('acme-account', 'acme-account', { KeyPem })
+  const Attempt = { Directory: 'https://ca.test', Url: 'https://ca.test/1', KeyPem }
+  plant('acme-order', 'canary', { Name: 'canary', Attempt })
+  plant('edge-keys', 'edge-keys', {
+    DefaultCertificate: { ChainPem, KeyPem },
+    TicketKeys: [],
+    TicketKeysAtMs: 0,
+    Holders: [],
+  })
+}
+
 /** Stores one of each credential. The user `admin` must be the caller. */
 async function plantCanaries(server: ApiServer): Promise<Canaries> {
   const post = async (path: string, body: object, headers = {}): Promise<string> => {
@@ -58,14 +154,24 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
     assert.ok(status < 300, `${path}: ${String(bytes)}`)
     return String(bytes)
   }
+  await plantReleases(server)
+
+  const Options = { o: 'password=canary-of-a-driver' }
+  const labelled = { Labels: { key: 'canary-of-a-label' } }
+  const named = { Name: 'canary', ...labelled }
+  server.mesh.patchNodes((node) => ({
+    ...node,
+    Spec: { ...node.Spec, ...labelled },
+    Description: { ...node.Description, Engine: { ...node.Description.Engine, ...labelled } },
+  }))
+  await post('/mesh/node-presets/canary', labelled)
   const { ID } = JSON.parse(
-    await post('/secrets/create', { Name: 'canary', Data: btoa('canary-of-secret') }),
+    await post('/secrets/create', { ...named, Data: btoa('canary-of-secret') }),
   ) as { ID: string }
-  await post('/configs/create', { Name: 'canary', Data: btoa('canary-of-config') })
-  await post('/networks/create', { Name: 'canary', Driver: 'overlay' })
+  await post('/configs/create', { ...named, Data: btoa('canary-of-config') })
+  await post('/networks/create', { ...named, Driver: 'overlay', Options })
   const File = { Name: 'a', UID: '0', GID: '0', Mode: 0o444 }
   const Secrets = [{ SecretID: ID, SecretName: 'canary', File }]
-  const Options = { o: 'password=canary-of-a-driver' }
   const VolumeOptions = { DriverConfig: { Name: 'local', Options } }
   const middleware = 'traefik.http.middlewares'
   const Labels = {
@@ -112,11 +218,7 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
   })
   const { cert, key } = selfSigned(['canary'])
   await post('/mesh/certificates', { ChainPem: cert, KeyPem: key })
-  const target = { Name: 'canary', Address: 's3:host/a', Schedule: '@daily', TimeZone: 'UTC' }
-  const body = toJson({ ...target, Password: 'canary-of-backups' })
-  server.mesh.apply([
-    { kind: 'create', object: { kind: 'backup-target', id: 'canary', claims: [], body } },
-  ])
+  plantLeadersObjects(server, cert, key)
   const Url = 'https://canary-of-receiver.example.com/canary-of-receiver'
   await post('/mesh/notifications/receivers', { Name: 'canary', Url })
   const { JoinTokens, Version, Spec } = (await server.call('GET', '/swarm')).json as {
@@ -125,7 +227,9 @@ async function plantCanaries(server: ApiServer): Promise<Canaries> {
     Spec: object
   }
   const EncryptionConfig = { AutoLockManagers: true }
-  await post(`/swarm/update?version=${Version.Index}`, { ...Spec, EncryptionConfig })
+  const TaskDefaults = { LogDriver: { Name: 'splunk', Options } }
+  const settings = { ...Spec, ...labelled, TaskDefaults, EncryptionConfig }
+  await post(`/swarm/update?version=${Version.Index}`, settings)
   const { UnlockKey } = (await server.call('GET', '/swarm/unlockkey')).json as { UnlockKey: string }
   const { catalog } = server.mesh.view()
   const cluster = JSON.stringify(catalog.list('cluster'))
@@ -203,9 +307,22 @@ async function addUsers(server: ApiServer): Promise<Map<UserRole, string>> {
   return ids
 }
 
+test('every kind of the catalog has a marked value, unless it is listed as holding none', async () => {
+  await using server = await startApi({}, { nodes: ['n1'] })
+  await addUsers(server)
+  const canaries = Object.values(await plantCanaries(server))
+
+  const { catalog } = server.mesh.view()
+  const unmarked = kindsWhere(() => true).filter((kind) => {
+    const text = decodedText(Buffer.from(JSON.stringify(catalog.list(kind))))
+    return !canaries.some((canary) => text.includes(canary))
+  })
+  assert.deepEqual(unmarked.toSorted(), plainKinds.toSorted())
+})
+
 test('each role reaches the routes and the credentials that the page lists, and no others', async () => {
   const options: Parameters<typeof startApi>[1] & { caller: object } = { caller: { kind: 'local' } }
-  await using server = await startApi({}, { ...options, nodes: ['n1'] })
+  await using server = await startApi({ taskLogs }, { ...options, nodes: ['n1'] })
   const users = await addUsers(server)
   const canaries = await plantCanaries(server)
   for (const [name, text] of Object.entries(canaries)) assert.ok(text.length > 15, name)
@@ -230,6 +347,7 @@ test('each role reaches the routes and the credentials that the page lists, and 
           route.method === 'POST' ? '[' : '',
         )
         seen += decodedText(bytes)
+        assert.notEqual(status, 500, `${route.method} ${path}: ${String(bytes)}`)
         if (status !== 403) lowestRoles.getOrInsert(route, role)
         else assert.ok(!lowestRoles.has(route), `${role} may not ${route.method} ${path}`)
       }
@@ -254,6 +372,9 @@ test('each role reaches the routes and the credentials that the page lists, and 
   const closed = routes.filter((route) => !lowestRoles.has(route)).map(({ path }) => path)
   assert.deepEqual(closed, ['/swarm/leave'], 'the routes that need the socket')
 
+  // The reader has got the history and a log, and not only errors.
+  assert.match(responses.get('reader') ?? '', /"Service":"canary_web","Image":"released:1/)
+  assert.match(responses.get('reader') ?? '', /task\.id=\w+ up/)
   const found = Object.entries(canaries).map(([name, text]) => [
     name,
     ...rankedRoles.map((role) => (responses.get(role)?.includes(text) ? 'yes' : 'no')),

@@ -73,7 +73,9 @@ test("a reader gets the names of the engine's variables, build arguments, labels
     }
   }
 
-  for (const path of ['/containers/json', '/images/json', '/services', '/tasks', '/events']) {
+  const engineLists = ['/containers/json', '/images/json', '/events', '/networks']
+  const clusterLists = ['/services', '/tasks', '/secrets', '/configs', '/nodes']
+  for (const path of [...engineLists, ...clusterLists]) {
     const filtered = (label: string) =>
       server.call(
         'GET',
@@ -82,6 +84,34 @@ test("a reader gets the names of the engine's variables, build arguments, labels
     assert.equal((await filtered('key=guess')).status, 403, path)
     assert.equal((await filtered('key')).status, 200, path)
     assert.equal((await filtered('com.docker.stack.namespace=shop')).status, 200, path)
+  }
+  const byNodeLabel = encodeURIComponent(JSON.stringify({ 'node.label': ['key=guess'] }))
+  assert.equal((await server.call('GET', `/nodes?filters=${byNodeLabel}`)).status, 403)
+})
+
+test("a reader gets no values of the engine's own labels and networks, and no details of a log", async () => {
+  await using engine = await startEngine()
+  const caller = { kind: 'local' } as const
+  await using server = await startApi({ engine: dockerAt(engine.socketPath) }, { caller })
+  const values = { key: 'canary' }
+  const network = { Name: 'lan', Id: 'a'.repeat(64), Labels: values, Options: values }
+  engine.responses.set('GET /networks', [network])
+  engine.responses.set('GET /networks/lan', network)
+  engine.responses.set('GET /info', { Labels: ['key=canary'] })
+  const reader = await userCallerOf(server, 'reader')
+  const deployer = await userCallerOf(server, 'deployer')
+
+  for (const user of [reader, deployer]) {
+    Object.assign(caller, user)
+    for (const path of ['/networks', '/networks/lan', '/networks/lan?scope=local', '/info']) {
+      const { text } = await server.call('GET', path)
+      assert.match(text, /"key/, path)
+      assert.equal(text.includes('canary'), user === deployer, path)
+    }
+
+    // The fake engine echoes the request.
+    const { text } = await server.call('GET', '/containers/a/logs?stdout=1&details=1')
+    assert.equal(text.split('?')[1], user === deployer ? 'stdout=1&details=1' : 'stdout=1')
   }
 })
 
@@ -95,4 +125,6 @@ test("a reader gets a container's events without commands and the values of labe
     lineForReader(line('exec_start: sh -c "canary"', 'canary')),
     line('exec_start', '[hidden]'),
   )
+  const reload = { Type: 'daemon', Actor: { Attributes: { labels: '["key=canary"]' } } }
+  assert.doesNotMatch(lineForReader(JSON.stringify(reload)), /canary/)
 })
