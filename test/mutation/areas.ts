@@ -31,8 +31,8 @@ export const areas: Readonly<Record<string, MutationArea>> = {
     tests: ['test/mesh/raft/**/!(safety).test.ts'],
     share: 0.16,
   },
-  'volume-claims': {
-    sources: ['src/model/volumes/claims.ts'],
+  'volume-evidence': {
+    sources: ['src/model/volumes/evidence.ts'],
     tests: ['test/src/{manager/homes,model/volumes}/*.test.ts'],
     share: 0.35,
   },

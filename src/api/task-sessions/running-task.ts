@@ -61,21 +61,21 @@ export const notRunning = (what: string, hint?: string): ApiError =>
   })
 
 function tasksFor(view: ClusterView, reference: string, self: string): TaskView[] {
-  const service = unlessMissing(() => findService(view, reference))
+  const service = unlessNotFound(() => findService(view, reference))
   if (service !== undefined) return tasksOfService(view.catalog, service.id)
   // A service's name has no dot, but that of a node may.
   const [, name = '', place = ''] = /^([^.]+)\.(.+)$/.exec(reference) ?? []
-  const parent = unlessMissing(() => findService(view, name))
+  const parent = unlessNotFound(() => findService(view, name))
   if (parent !== undefined) {
     const tasks = tasksOfService(view.catalog, parent.id)
     const { Global, GlobalJob } = parent.body.Spec.Mode ?? {}
     if (/^\d+$/.test(place) && !Global && !GlobalJob) {
       return tasks.filter(({ body }) => visibleSlot(body) === Number(place))
     }
-    const node = unlessMissing(() => findNode(view, place, self))
+    const node = unlessNotFound(() => findNode(view, place, self))
     if (node !== undefined) return tasks.filter((task) => task.node === node.id)
   }
-  const task = taskById(view.catalog, unlessMissing(() => findTask(view, reference))?.id ?? '')
+  const task = taskById(view.catalog, unlessNotFound(() => findTask(view, reference))?.id ?? '')
   if (task !== undefined) return [task]
   if (parent !== undefined) throw notFound('node or task', place)
   throw missing(
@@ -85,7 +85,7 @@ function tasksFor(view: ClusterView, reference: string, self: string): TaskView[
   )
 }
 
-function unlessMissing<T>(find: () => T): T | undefined {
+function unlessNotFound<T>(find: () => T): T | undefined {
   try {
     return find()
   } catch (error) {

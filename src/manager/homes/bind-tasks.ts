@@ -120,7 +120,7 @@ function review(store: HomeStore, placed: TaskOnNode): boolean {
   for (const mount of keptMountsOf(store, task, service)) {
     const known = listed.find(({ name }) => name === mount.source)
     if (known === undefined && readsOtherFolder(store, mount, placed)) continue
-    const volume = known ?? claim(store, mount, placed)
+    const volume = known ?? volumeOfUnlisted(store, mount, placed)
     if (volume === null) return false
     KeptVolumes.push(...bind(store, volume, mount, placed))
   }
@@ -152,7 +152,11 @@ const readsOtherFolder = (
   !store.volumes.named(mount.source).some(({ home }) => home === node)
 
 /** Returns the volume for a mount that an assigned task does not list, or null if it must stop. */
-function claim(store: HomeStore, mount: ClassifiedMount, placed: TaskOnNode): VolumeView | null {
+function volumeOfUnlisted(
+  store: HomeStore,
+  mount: ClassifiedMount,
+  placed: TaskOnNode,
+): VolumeView | null {
   const { task, service, node } = placed
   const named = store.volumes.named(mount.source)
   const present = named.find(({ home, body }) => home === node || body.IsShared === true)

@@ -2,14 +2,14 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { NodeView } from '#model/node.ts'
 import type { VolumeRecord } from '#model/observed.ts'
-import { confirmsShared } from '#model/volumes/claims.ts'
+import { confirmsShared } from '#model/volumes/evidence.ts'
 import { isLaterEntryOf, isNodeLost } from '#model/volumes/copies.ts'
 import { withExcludedParts } from '#model/volumes/excluded-parts.ts'
 import { withoutExpiredMark } from '#model/volumes/forced-recovery.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { deviceInSpecs } from '#model/volumes/users.ts'
 import type { Volume, VolumeView } from '#model/volumes/volume.ts'
-import { claimsOf, volumeRecordOf, type HomeReader } from './home-store.ts'
+import { candidatesOf, volumeRecordOf, type HomeReader } from './home-store.ts'
 import type { HomeStore } from './kept-mounts.ts'
 import { withSilentNodes } from './survey.ts'
 
@@ -27,7 +27,7 @@ export function followRecords(store: HomeStore): void {
     volume = store.volumes.replace(volume, withoutExpiredMark(store, volume, store.nowMs))
     const { home } = volume
     if (home === null) followImport(store, volume)
-    else if (store.node(home) === undefined) followClaims(store, volume)
+    else if (store.node(home) === undefined) followCandidates(store, volume)
     else if (!followRejoinedHome(store, volume, home)) {
       followHome(store, store.volumes.replace(volume, withHistory(store, volume, home)), home)
     }
@@ -103,17 +103,17 @@ function followHome(reader: HomeReader, volume: VolumeView, home: NodeId): void 
 }
 
 /**
- * Makes a node the volume's home if it is the only eligible node with a valid claim. A claim
- * without proof neither wins, nor hinders the claim that has proof.
+ * Makes a node the volume's home if it is the only eligible and valid candidate. A candidate
+ * without proof neither wins, nor hinders the candidate that has proof.
  *
  * @returns Whether the volume has a new home.
  */
-function followClaims(
+function followCandidates(
   reader: HomeReader,
   volume: VolumeView,
   isEligible: (node: NodeView) => boolean = () => true,
 ): boolean {
-  const [found, ...more] = claimsOf(reader, volume).filter(
+  const [found, ...more] = candidatesOf(reader, volume).filter(
     ({ kind, epoch, node }) =>
       kind === 'valid' &&
       epoch === volume.epoch &&
@@ -134,7 +134,7 @@ function followClaims(
 function followRejoinedHome(reader: HomeReader, volume: VolumeView, home: NodeId): boolean {
   const former = reader.node(home)
   if (former?.state !== 'down') return false
-  return followClaims(reader, volume, (node) => isLaterEntryOf(node, former))
+  return followCandidates(reader, volume, (node) => isLaterEntryOf(node, former))
 }
 
 /**

@@ -4,7 +4,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { NodeView } from '#model/node.ts'
 import type { Observed, VolumeRecord } from '#model/observed.ts'
 import type { ServiceView } from '#model/service.ts'
-import { claimsTo, type VolumeClaim } from '#model/volumes/claims.ts'
+import { candidatesFor, type HomeCandidate } from '#model/volumes/evidence.ts'
 import { servicesOfVolume } from '#model/volumes/users.ts'
 import type { VolumeView } from '#model/volumes/volume.ts'
 import type { VolumeEdits } from './volume-edits.ts'
@@ -29,9 +29,9 @@ export const volumeRecordOf = (
 export const usersOf = ({ catalog }: HomeReader, { body }: VolumeView): ServiceView[] =>
   servicesOfVolume(catalog, body)
 
-/** The claims of the nodes to a volume whose home was removed. */
-export const claimsOf = (reader: HomeReader, volume: VolumeView): VolumeClaim[] =>
-  claimsTo(reader.observed, reader.nodes(), { ...volume, users: usersOf(reader, volume) })
+/** The candidates for the home of a volume whose home was removed. */
+export const candidatesOf = (reader: HomeReader, volume: VolumeView): HomeCandidate[] =>
+  candidatesFor(reader.observed, reader.nodes(), { ...volume, users: usersOf(reader, volume) })
 
 /** The name of a node for a message. */
 export const nameOf = (reader: HomeReader, node: NodeId): string => reader.node(node)?.name ?? node

@@ -9,7 +9,7 @@ import {
   fallbacksOf,
   restoreCommand,
 } from '#model/volumes/advice.ts'
-import { suitsAll } from '#model/volumes/claims.ts'
+import { suitsAll } from '#model/volumes/evidence.ts'
 import { isNodeLost, isNodeStarting, listCopies } from '#model/volumes/copies.ts'
 import { adviseOnLostHome } from '#model/volumes/failover.ts'
 import { findLaterHome } from '#model/volumes/forced-recovery.ts'

@@ -14,7 +14,7 @@ import { nodeById, type NodeView } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView, type VolumeRecord } from '../observed.ts'
 import { serviceById } from '../service.ts'
 import { tasksOfNode, type TaskView } from '../task.ts'
-import { claimsTo, type VolumeClaim } from './claims.ts'
+import { candidatesFor, type HomeCandidate } from './evidence.ts'
 import { dataFolder, isExpiring, setAsideAtMs } from './folders.ts'
 import { isKeptFolder } from './kept-folders.ts'
 import { classifyTaskMounts } from './mounts.ts'
@@ -65,7 +65,7 @@ export interface VolumeCopy {
   /** The epoch in the copy's marker. */
   readonly Epoch?: number
   /** Of a `current` copy: what its marker proves. */
-  readonly Proof?: VolumeClaim['kind']
+  readonly Proof?: HomeCandidate['kind']
   readonly IsVerified?: boolean
   readonly IsDump?: true
   /** The backup has lost most of its size, so no hint names it. */
@@ -305,8 +305,12 @@ function classify(
   if (record?.marker?.id !== id) return { Kind: 'stray' }
   const Epoch = record.marker.epoch
   if (isHome || Epoch < epoch) return { Kind: 'former', Epoch }
-  const [claim] = claimsTo(observed, [node], { id, body, users: servicesOfVolume(catalog, body) })
-  return { Kind: 'current', Epoch, Proof: claim?.kind ?? 'unproven' }
+  const [candidate] = candidatesFor(observed, [node], {
+    id,
+    body,
+    users: servicesOfVolume(catalog, body),
+  })
+  return { Kind: 'current', Epoch, Proof: candidate?.kind ?? 'unproven' }
 }
 
 function backupCopy(

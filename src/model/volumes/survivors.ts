@@ -2,22 +2,26 @@
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import { isPresent, presenceOf, type ClusterView } from '../observed.ts'
-import { claimsTo, type VolumeClaim } from './claims.ts'
+import { candidatesFor, type HomeCandidate } from './evidence.ts'
 import { servicesOfVolume } from './users.ts'
 import { adoptedVolume, updateVolume, volumesOf, type Volume } from './volume.ts'
 
 /**
- * Returns the best claim of a node that has outlived the cluster with a volume's data, which is newer
+ * Returns the best candidate that has outlived the cluster with a volume's data, which is newer
  * than any backup.
  */
 export function survivorOf(
   { catalog, observed }: ClusterView,
   id: string,
   body: Volume,
-): VolumeClaim | undefined {
+): HomeCandidate | undefined {
   const nodes = nodesOf(catalog).filter((node) => isPresent(presenceOf(observed, node.id)))
-  const claims = claimsTo(observed, nodes, { id, body, users: servicesOfVolume(catalog, body) })
-  return claims.find(({ record }) => record.hasData)
+  const candidates = candidatesFor(observed, nodes, {
+    id,
+    body,
+    users: servicesOfVolume(catalog, body),
+  })
+  return candidates.find(({ record }) => record.hasData)
 }
 
 /** Whether the home is not a node of this cluster. */
@@ -32,9 +36,9 @@ export function planSurvivors(view: ClusterView): Change[] {
   return volumesOf(view.catalog).flatMap((volume) => {
     const { id, body } = volume
     if (body.Transfer !== undefined || !isHomeRemoved(view.catalog, body)) return []
-    const claim = survivorOf(view, id, body)
-    if (claim?.kind !== 'valid') return []
-    const adopted = adoptedVolume(volume, claim.node.id, 'as-is')
-    return updateVolume(volume, { ...adopted, Epoch: claim.epoch + 1 })
+    const candidate = survivorOf(view, id, body)
+    if (candidate?.kind !== 'valid') return []
+    const adopted = adoptedVolume(volume, candidate.node.id, 'as-is')
+    return updateVolume(volume, { ...adopted, Epoch: candidate.epoch + 1 })
   })
 }

@@ -208,7 +208,7 @@ export const plantedBugs: readonly PlantedBug[] = [
   },
   {
     name: 'a public key is taken for the secret of a marker',
-    file: 'src/model/volumes/claims.ts',
+    file: 'src/model/volumes/evidence.ts',
     find: 'observed.isProofValid?.(id, record) === true',
     replace: 'true',
     isAboutTrust: true,
@@ -244,7 +244,7 @@ export const plantedBugs: readonly PlantedBug[] = [
   },
   {
     name: 'one worker makes a volume shared',
-    file: 'src/model/volumes/claims.ts',
+    file: 'src/model/volumes/evidence.ts',
     find: 'reporters.length > 1',
     replace: 'reporters.length > 0',
     isAboutTrust: true,

@@ -28,7 +28,7 @@ const maxBytes = 32 * 1024 * 1024
 const maxEntries = 20_000
 const maxLinks = 8
 
-async function unlessMissing<T>(path: string, read: () => Promise<T>): Promise<T | null> {
+async function readIfPresent<T>(path: string, read: () => Promise<T>): Promise<T | null> {
   try {
     return await read()
   } catch (error) {
@@ -40,14 +40,14 @@ async function unlessMissing<T>(path: string, read: () => Promise<T>): Promise<T
 /** The files of this machine. */
 export const localFiles: ConfigFiles = {
   async read(path) {
-    const bytes = await unlessMissing(path, async () => {
+    const bytes = await readIfPresent(path, async () => {
       if ((await stat(path)).size > maxBytes) throw new Error('it is larger than 32 MiB')
       return readFile(path)
     })
     return bytes && textOfFile(path, bytes)
   },
   list: (folder) =>
-    unlessMissing(folder, async () => {
+    readIfPresent(folder, async () => {
       const folders = ['']
       const names: string[] = []
       // The option `recursive` would follow links to folders.
@@ -84,7 +84,7 @@ export function mountedFiles(mounts: readonly ConfigMount[]): ConfigFiles {
   const byDepth = mounts.toSorted((left, right) => right.target.length - left.target.length)
   const mountOf = (path: string) => byDepth.find(({ target }) => isIn(target, path))
   const locate = async (path: string, { name, target, source }: ConfigMount): Promise<string> => {
-    if (source !== undefined && (await unlessMissing(source, () => stat(source))) !== null) {
+    if (source !== undefined && (await readIfPresent(source, () => stat(source))) !== null) {
       return posix.join(source, posix.relative(target, path))
     }
     const hint =
@@ -214,7 +214,7 @@ export async function readTraefikProcess(
   for (const pid of pids) {
     const read = async (file: string, separator = '\0'): Promise<string[]> => {
       const path = `/proc/${pid}/${file}`
-      const content = await unlessMissing(path, () => readFile(path, 'utf8'))
+      const content = await readIfPresent(path, () => readFile(path, 'utf8'))
       return (content ?? '').split(separator).slice(0, -1)
     }
     const args = await read('cmdline')

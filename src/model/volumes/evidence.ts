@@ -25,14 +25,13 @@ export function hasSecret(
 const kinds = ['valid', 'excluded', 'unproven'] as const
 
 /**
- * A node's claim to have a volume's data: its marker names the volume's current epoch, or a later
- * epoch.
+ * A node that may have a volume's data: its marker names the volume's current epoch, or a later epoch.
  *
  * - `valid`: it may become the home by itself.
  * - `excluded`: it has the data, but the constraints of a service exclude it.
  * - `unproven`: only an operator can tell whether it has the data.
  */
-export interface VolumeClaim {
+export interface HomeCandidate {
   readonly kind: (typeof kinds)[number]
   readonly node: NodeView
   readonly record: VolumeRecord
@@ -40,7 +39,7 @@ export interface VolumeClaim {
 }
 
 /** A volume whose home is no node of the cluster. */
-interface ClaimedVolume {
+interface HomelessVolume {
   readonly id: string
   readonly body: Volume
   /** The services that mount it. */
@@ -48,15 +47,16 @@ interface ClaimedVolume {
 }
 
 /**
- * Lists the claims to a volume, the best first. A manager needs no secret where the catalog cannot know one:
- * before the home has reported its key, and for an epoch that began after a restored snapshot was taken.
+ * Lists the candidates for a volume's home, the best first. A manager needs no secret where the catalog
+ * cannot know one: before the home has reported its key, and for an epoch that began after a restored
+ * snapshot was taken.
  */
-export function claimsTo(
+export function candidatesFor(
   observed: Observed,
   nodes: readonly NodeView[],
-  { id, body, users }: ClaimedVolume,
-): VolumeClaim[] {
-  const claims = nodes.flatMap((node): VolumeClaim[] => {
+  { id, body, users }: HomelessVolume,
+): HomeCandidate[] {
+  const candidates = nodes.flatMap((node): HomeCandidate[] => {
     const record = observed.volumes.get(node.id)?.get(body.Name)
     if (record?.marker?.id !== id || record.marker.epoch < body.Epoch) return []
     const { epoch } = record.marker
@@ -69,10 +69,10 @@ export function claimsTo(
   })
 
   // The secret that a snapshot knows may be that of an outdated copy.
-  const isOutdated = ({ epoch }: VolumeClaim): boolean =>
-    body.IsRestored === true && claims.some((it) => it.record.hasData && it.epoch > epoch)
-  return claims
-    .filter((claim) => !isOutdated(claim))
+  const isOutdated = ({ epoch }: HomeCandidate): boolean =>
+    body.IsRestored === true && candidates.some((it) => it.record.hasData && it.epoch > epoch)
+  return candidates
+    .filter((candidate) => !isOutdated(candidate))
     .sort(
       (left, right) =>
         kinds.indexOf(left.kind) - kinds.indexOf(right.kind) || right.epoch - left.epoch,
