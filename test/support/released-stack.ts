@@ -1,11 +1,11 @@
 // The stack `s` in a fake cluster, for tests that make its releases with meshctl.
 import assert from 'node:assert/strict'
 import type { Caller } from '#api/server/deps.ts'
-import { releasesOf } from '#model/releases/release.ts'
+import { putRelease, releasesOf } from '#model/releases/release.ts'
 import { dataById, dataByName, type DataKind } from '#model/secrets/data-object.ts'
 import { referencesOf } from '#model/secrets/data-reference.ts'
 import { serviceByName, servicesInStack } from '#model/service.ts'
-import { startApi } from './api-server.ts'
+import { startApi, type ApiServer } from './api-server.ts'
 import { meshctl, type FakeIoOptions } from './fakes/fake-io.ts'
 import { succeeded } from './meshctl.ts'
 
@@ -75,4 +75,15 @@ export async function startReleasedStack(caller: Caller = { kind: 'local' }) {
     currentKey: (): string =>
       atob(dataByName(mesh.view().catalog, 'secret', 's_key')?.body.Spec.Data ?? ''),
   })
+}
+
+/** Stores the newest release of the stack `s` as one that has paused at a service. */
+export function pauseNewestRelease(mesh: ApiServer['mesh'], name: string, Obstacle: string): void {
+  const { catalog } = mesh.view()
+  const release = releasesOf(catalog, 's')[0] ?? assert.fail('there is no release')
+  const Services = release.Services.map((it) =>
+    it.Name === name ? { ...it, Outcome: 'paused' as const, Obstacle } : it,
+  )
+  const Cause = { Code: 'update', Reason: `${name} has failed`, Service: name } as const
+  mesh.apply([putRelease(catalog, { ...release, State: 'paused', Cause, Services })])
 }

@@ -98,6 +98,7 @@ export const modelOrder: readonly (string | readonly string[])[] = [
   'node-errors.ts',
   'bind-error.ts',
   'warnings.ts',
+  'health.ts',
   'risk-kinds.ts',
   'engine-guards.ts',
   'container-spec.ts',

@@ -2,6 +2,7 @@
 import { excludedMountsOf, skippedMountsOf } from '#manager/backup/planning/gaps.ts'
 import { obstacleOf, withBackupRequest, withRequest } from '#manager/backup/planning/runs.ts'
 import { backupReportsOf, reportOf } from '#manager/backup/planning/status.ts'
+import { judgeBackups } from '#manager/health/backup-rules.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import {
   backupSubjectsOf,
@@ -31,7 +32,7 @@ import { queryFlag, sendJson, type EndpointRequest } from '../server/request-con
 export const listBackups: ApiHandler<'GET /mesh/backups'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
   const reports = backupReportsOf(catalog, context.deps.clock.nowMs())
-  sendJson(request, 200, selectReports(reports, request.query, catalog))
+  sendJson(request, 200, judgeBackups(catalog, selectReports(reports, request.query, catalog)))
 }
 
 /** `GET /mesh/backups/gaps?name=…&excluded=…`: the writable mounts that no backup holds. */

@@ -3,6 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import * as z from 'zod'
 import { generateId } from '#mesh/base/ids.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
+import { hasOwnDefault, healthOfCertificate } from '#manager/health/certificate-rules.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { acceptedKeyTypes, hasKeyType, keyTypeName } from '#mesh/identity/key-types.ts'
 import { readChain, splitCertificates } from '#mesh/identity/pem.ts'
@@ -65,7 +66,13 @@ function withKeyType(catalog: CatalogReader, found: CertificateReport): Certific
 
 export const listCertificates: ApiHandler<'GET /mesh/certificates'> = async (context, request) => {
   const { catalog } = await context.requestedView(request)
-  const reports = await mapInSlices(report(context, catalog), (one) => withKeyType(catalog, one))
+  const all = report(context, catalog)
+  const hasDefault = hasOwnDefault(all)
+  const nowMs = context.deps.clock.nowMs()
+  const reports = await mapInSlices(all, (one) => ({
+    ...withKeyType(catalog, one),
+    Health: healthOfCertificate(one, hasDefault, nowMs),
+  }))
   sendJson(request, 200, reports)
 }
 

@@ -1,9 +1,10 @@
 // The middlewares, targets and certificates of one router.
+import { hasOwnDefault, healthOfCertificate } from '#manager/health/certificate-rules.ts'
 import { formatHostPort } from '#mesh/base/host-port.ts'
 import { guardOfStep } from '#model/access/guards.ts'
 import {
   reportCertificates,
-  type CertificateReport,
+  type JudgedCertificate,
 } from '#model/certificates/certificate-report.ts'
 import { servedCertificate } from '#model/certificates/derive-credentials.ts'
 import { demandOf } from '#model/certificates/order-plan.ts'
@@ -57,11 +58,14 @@ export const inspectRoute: ApiHandler<'GET /mesh/routes/inspect'> = async (conte
 export function certificateLookup(
   view: ClusterView,
   nowMs: number,
-): (serverName: string) => CertificateReport | undefined {
+): (serverName: string) => JudgedCertificate | undefined {
   const reports = reportCertificates(view.catalog, demandOf(view), nowMs)
   return (serverName) => {
     const served = servedCertificate(view.catalog, serverName, nowMs)
-    return reports.find(({ ID, IsDefault }) => (served ? ID === served.id : IsDefault))
+    const report = reports.find(({ ID, IsDefault }) => (served ? ID === served.id : IsDefault))
+    return (
+      report && { ...report, Health: healthOfCertificate(report, hasOwnDefault(reports), nowMs) }
+    )
   }
 }
 

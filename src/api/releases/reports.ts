@@ -1,5 +1,6 @@
 // Lists releases, and reports how far one has come. Each report shows the stored state.
 import * as z from 'zod'
+import { healthOfRelease } from '#manager/health/release-rules.ts'
 import { secretsRuleOf } from '#manager/releases/rollback-draft.ts'
 import { historyOf } from '#manager/releases/store-release.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
@@ -31,7 +32,7 @@ import { releaserScopeOf } from '../server/releaser-scope.ts'
 import { sendJson } from '../server/request-context.ts'
 import { stackOf } from './access.ts'
 
-function summaryOf(release: Release, nowMs: number): ReleaseSummary {
+function summaryOf(catalog: CatalogReader, release: Release, nowMs: number): ReleaseSummary {
   const { Stack, Number, User, State, Cause, Rollback, AtMs } = release
   return {
     Stack,
@@ -41,19 +42,20 @@ function summaryOf(release: Release, nowMs: number): ReleaseSummary {
     ...(Cause && { Cause }),
     ...(Rollback && { Rollback }),
     AgeMs: Math.max(0, nowMs - AtMs),
+    Health: healthOfRelease(catalog, release),
   }
 }
 
 /** `GET /mesh/releases`: the newest release of each stack. */
 export const listReleases: ApiHandler<'GET /mesh/releases'> = async (context, request) => {
-  const { catalog } = await context.linearizableView()
+  const { catalog } = await context.requestedView(request)
   const stacks = releaserScopeOf(catalog, request.caller)?.stacks ?? stacksWithReleases(catalog)
   const nowMs = context.deps.clock.nowMs()
   const newest = stacks.flatMap((stack) => historyOf(catalog, stack)[0] ?? [])
   sendJson(
     request,
     200,
-    newest.map((release) => summaryOf(release, nowMs)),
+    newest.map((release) => summaryOf(catalog, release, nowMs)),
   )
 }
 
@@ -67,7 +69,7 @@ const pointOf = (
 
 /** `GET /mesh/releases/{stack}`: the releases of a stack, the newest first. */
 export const showHistory: ApiHandler<'GET /mesh/releases/{}'> = async (context, request) => {
-  const { catalog } = await context.linearizableView()
+  const { catalog } = await context.requestedView(request)
   const stack = stackOf(catalog, request)
   if (servicesInStack(catalog, stack).length === 0) {
     throw missing(`nothing found in stack: ${stack}`)
@@ -86,7 +88,8 @@ export const showHistory: ApiHandler<'GET /mesh/releases/{}'> = async (context, 
       )
       .find((it) => it !== null)
     return {
-      ...summaryOf(release, nowMs),
+      ...summaryOf(catalog, release, nowMs),
+      Changes: changesOf(release),
       Images: changedImagesOf(catalog, release),
       HasRestorePoint: !release.Rollback && pointOf(catalog, release)?.Phase === 'ready',
       ...(release.HasLostRestorePoint && { HasLostRestorePoint: true }),
@@ -95,6 +98,13 @@ export const showHistory: ApiHandler<'GET /mesh/releases/{}'> = async (context, 
   }
   sendJson(request, 200, releasesOf(catalog, stack).map(recordOf))
 }
+
+const changesOf = ({ Services }: Release): ReleaseRecord['Changes'] =>
+  Services.flatMap(({ Name: Service, Own, Before }) => {
+    if (Own === Before) return []
+    if (Own === undefined) return { Service, Kind: 'left out' }
+    return { Service, Kind: Before === undefined ? 'added' : 'changed' }
+  })
 
 function changedImagesOf(catalog: CatalogReader, { Services }: Release): ReleaseRecord['Images'] {
   const imageOf = (id: string | undefined): string | undefined =>
@@ -120,7 +130,7 @@ export const showProgress: ApiHandler<'GET /mesh/releases/{}/progress'> = async 
   const nowMs = context.deps.clock.nowMs()
   const point = pointOf(catalog, release)
   sendJson(request, 200, {
-    ...summaryOf(release, nowMs),
+    ...summaryOf(catalog, release, nowMs),
     ...(release.IsFinishing && { IsFinishing: true }),
     IsNewest: releasesOf(catalog, Stack)[0] === release,
     WayBack: wayBackOf(catalog, release),

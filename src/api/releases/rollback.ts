@@ -12,12 +12,14 @@ import { drawTicket } from '#model/cluster/stack-ticket.ts'
 import { beginRollback } from '#model/data-rollback.ts'
 import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
 import { findRemovedImage } from '#model/images/released-images.ts'
-import type { StackRollbackRequest } from '#model/responses/releases.ts'
+import type { RollbackPlan, StackRollbackRequest } from '#model/responses/releases.ts'
 import { isUnfinished, releaseIdOf, type Release } from '#model/releases/release.ts'
 import {
   findRestorePointFor,
   findRollbackTarget,
   readSet,
+  rollbackCommand,
+  wayBackOf,
   type RollbackChoice,
   type RollbackRefusal,
   type RollbackTarget,
@@ -83,8 +85,26 @@ export const planRollback: ApiHandler<'GET /mesh/releases/{}/rollback'> = async 
     Stopped: [...draft.leftOut.keys()],
     Undone: draft.undone,
     ...(point && { RestorePoint: reportFor(question, stack, point) }),
+    ...(point && dataCommandOf(view.catalog, newest, target)),
+    Paused: pausedServicesOf(newest),
   })
 }
+
+/** Names the rollback with data to a target. Without `--to`, that command counts from the newest release. */
+function dataCommandOf(
+  catalog: CatalogReader,
+  newest: Release,
+  { release, set }: RollbackTarget,
+): Pick<RollbackPlan, 'DataCommand'> {
+  const To = set === 'Before' ? wayBackOf(catalog, release) : release.Number
+  if (To === undefined && release.Number !== newest.Number) return {}
+  return { DataCommand: rollbackCommand(release.Stack, { To, HasData: true }) }
+}
+
+const pausedServicesOf = ({ State, Services }: Release): RollbackPlan['Paused'] =>
+  Services.flatMap(({ Name, Outcome, Obstacle }) =>
+    State === 'paused' && Outcome === 'paused' && Obstacle !== undefined ? { Name, Obstacle } : [],
+  )
 
 const requestSchema = z.strictObject({
   To: z.int().positive().optional(),
@@ -233,16 +253,17 @@ function findObstacle(catalog: CatalogReader, stack: string, spec: ServiceSpec):
 function refusalOf(stack: string, refusal: RollbackRefusal, { To }: RollbackChoice): ApiError {
   const what = `stack ${stack} has nothing to roll back`
   const hint = `choose a release from \`meshctl stack history ${stack}\`, and run \`meshctl stack rollback --to NUMBER ${stack}\``
+  const nothingBefore = (why: string, advice: string): ApiError =>
+    new ApiError({ status: 409, code: 'api/no-earlier-release', what, why, hint: advice })
+
   switch (refusal.kind) {
     case 'no-release':
-      return conflict(
-        what,
+      return nothingBefore(
         'no release of it has stayed, and `docker stack deploy` makes none',
         'deploy the earlier files again, or use `meshctl service rollback SERVICE`',
       )
     case 'first-release':
-      return conflict(
-        what,
+      return nothingBefore(
         `nothing ran before release ${refusal.release.Number}`,
         'deploy other files',
       )

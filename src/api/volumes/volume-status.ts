@@ -1,12 +1,25 @@
 // The volumes as operators see them, with the reasons that only the scheduler's rules know.
 import { findVolumeProblem } from '#manager/homes/locate.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { releasesOf } from '#model/releases/release.ts'
+import type { VolumeCopy } from '#model/volumes/copies.ts'
 import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import { gaugeOver, type Metric } from '../server/exposition.ts'
 
 /** Lists all volumes with their problems. It needs a manager's view. */
 export const describeVolumes = (view: ClusterView): VolumeReport[] =>
-  reportVolumes(view, findVolumeProblem)
+  reportVolumes(view, findVolumeProblem).map((volume) => ({
+    ...volume,
+    Copies: volume.Copies.map((copy) => withRelease(view, copy)),
+  }))
+
+function withRelease({ catalog }: ClusterView, copy: VolumeCopy): VolumeCopy {
+  if (copy.Owner === undefined) return copy
+  const maker = releasesOf(catalog, copy.Owner).findLast(
+    ({ RestorePoint, Rollback }) => RestorePoint === copy.RestorePoint && !Rollback,
+  )
+  return maker ? { ...copy, Release: maker.Number } : copy
+}
 
 /** Returns the metrics of the state and the size of each kept volume. */
 export function volumeMetrics(view: ClusterView): Metric[] {

@@ -3,7 +3,12 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { CatalogReader, StoredObject } from '#mesh/catalog/types.ts'
 import { capacityOf } from '#manager/allocator/address-space.ts'
-import { failingTaskIds } from '#manager/health/service-rules.ts'
+import { healthOfService } from '#manager/health/service-health.ts'
+import {
+  failingTaskIds,
+  latestCrashedTasks,
+  type ServiceContext,
+} from '#manager/health/service-rules.ts'
 import { formatRfc3339 } from '#model/formats/rfc3339.ts'
 import { describePathsTo } from '#model/diagnosis/paths.ts'
 import type {
@@ -14,11 +19,11 @@ import type {
   TaskSummary,
 } from '#model/cluster/watch.ts'
 import { namespaceLabel, type NetworkAddress } from '#model/docker.ts'
-import { problemsOfJob } from '#model/jobs/job-problems.ts'
 import { visibleDesiredState, visibleSlot } from '#model/jobs/job.ts'
 import { hostOf, type NetworkView } from '#model/network.ts'
 import { nodeById, nodeView } from '#model/node.ts'
-import type { ClusterView } from '#model/observed.ts'
+import { hasProcess, type ClusterView } from '#model/observed.ts'
+import { findRollbackTarget } from '#model/releases/rollback-target.ts'
 import {
   isRollback,
   serviceView,
@@ -29,7 +34,6 @@ import {
 import { modeView } from '#model/service-mode.ts'
 import { hasEnded, tasksOfService, taskView } from '#model/task.ts'
 import { needsNewTask } from '#manager/orchestrator/task-dirty.ts'
-import { withCause } from '#model/formats/words.ts'
 import { containersOn } from '../networks/network-users.ts'
 import { asStored } from '../server/lookup.ts'
 import {
@@ -97,22 +101,28 @@ const tasksPerSlice = 250
 /** Summarises a service. It compares every task with the spec, and yields between slices of them. */
 export function* summarizeService(
   object: StoredObject,
-  view: ClusterView,
-  nowMs: number,
+  context: ServiceContext,
 ): Generator<void, ServiceSummary> {
+  const { view, nowMs } = context
   const { catalog } = view
   const service = serviceView(object)
   const { body, template } = service
   const serving = servingOf(service)
 
   let UpToDateTasks = 0
+  let ConfirmedTasks = 0
   for (const [index, task] of tasksOfService(catalog, service.id).entries()) {
     if (index % tasksPerSlice === 0) yield
     if (!task.isRunnable || !isTaskRunning(task, view) || task.body.IsLost === true) continue
+    if (hasProcess(view.observed, task)) ConfirmedTasks++
     if (!needsNewTask(catalog, task, service, nodeById(catalog, task.node ?? ''))) UpToDateTasks++
   }
 
   const FailingTasks = failingTaskIds(view, service, nowMs)
+  const CrashedTasks = latestCrashedTasks(view, service, nowMs).map(({ id }) => id)
+  const counts = countServiceTasks(asStored('service', object), view)
+  const traffic = summarizeTraffic(catalog, service)
+  const isAsleep = traffic.Traffic?.IsAsleep === true
   const { Replicas } = body.Spec.Mode?.Replicated ?? {}
   return {
     ID: service.id,
@@ -120,22 +130,32 @@ export function* summarizeService(
     Stack: service.labels[namespaceLabel] || undefined,
     Image: template.image,
     Mode: modeView(body.Spec.Mode).kind,
-    ...countServiceTasks(asStored('service', object), view),
-    Job: summarizeJob(catalog, service),
+    Health: healthOfService(context, service, { desiredTasks: counts.DesiredTasks, isAsleep }),
+    ...counts,
+    ConfirmedTasks,
+    Job: summarizeJob(service),
     UpToDateTasks,
     UpdateStatus: apiUpdateStatus(body),
     ...(isRollback(body) && !body.UpdateStatus?.Cause && { IsManualRollback: true }),
     ...(FailingTasks.length > 0 && { FailingTasks }),
+    ...(CrashedTasks.length > 0 && { CrashedTasks }),
     IsStopped: service.mesh.isStopped,
     ...(body.Inactive !== undefined && { Inactive: body.Inactive }),
     ...(service.mesh.isStopped && Replicas !== undefined && { StoppedReplicas: Replicas }),
-    ...summarizeTraffic(catalog, service),
-    CanRollBack: body.PreviousSpec !== undefined && body.Inactive === undefined,
+    ...traffic,
+    CanRollBack: canRollBack(catalog, service),
     Ports: serving.ports.map((port) => summarizePort(port, serving)),
     Networks: template.overlayIds,
     VirtualIPs: byNetwork(body.Endpoint.VirtualIPs ?? []),
     UpdatedAt: formatRfc3339(service.updatedAtMs),
   }
+}
+
+/** Whether a service or its stack has an earlier version. */
+function canRollBack(catalog: CatalogReader, { body, labels }: ServiceView): boolean {
+  if (body.Inactive !== undefined) return false
+  const { kind } = findRollbackTarget(catalog, labels[namespaceLabel] ?? '', {})
+  return body.PreviousSpec !== undefined || kind === 'found' || kind === 'is-rollback'
 }
 
 function summarizeTraffic(
@@ -148,23 +168,15 @@ function summarizeTraffic(
   return {
     Traffic: {
       ...(Canary && { CanaryPercent: Canary.Percent, CanaryVersion: Canary.Version }),
-      ...(Canary?.Hold !== undefined && { IsCanaryHeld: true }),
       ...(IsAsleep && { IsAsleep }),
     },
   }
 }
 
-function summarizeJob(catalog: CatalogReader, service: ServiceView): ServiceSummary['Job'] {
-  if (service.body.JobStatus === undefined) return undefined
-  const { State, NextExecution } = service.body.JobStatus
-  // A summary changes only with the catalog, so its reader decides whether the job is overdue.
-  const { failed, skipped } = problemsOfJob(catalog, service, 0) ?? {}
-  return {
-    State,
-    ...(NextExecution && { NextExecution }),
-    ...(failed && { Failed: withCause(failed.what, failed.why ?? '') }),
-    ...(skipped && { Skipped: skipped.what }),
-  }
+function summarizeJob({ body }: ServiceView): ServiceSummary['Job'] {
+  if (body.JobStatus === undefined) return undefined
+  const { State, NextExecution } = body.JobStatus
+  return { State, ...(NextExecution && { NextExecution }) }
 }
 
 function summarizePort(port: PortView, { mesh }: ServiceView): PortSummary {

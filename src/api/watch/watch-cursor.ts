@@ -1,11 +1,13 @@
 import type { NodeId } from '#mesh/base/ids.ts'
 import type { Revision } from '#mesh/base/revision.ts'
 import type { ObjectRef } from '#mesh/catalog/types.ts'
-import type { ClusterSummary, WatchEvent } from '#model/cluster/watch.ts'
+import { doctorContextOf, type ServiceContext } from '#manager/health/service-rules.ts'
+import type { ClusterSummary, ServiceSummary, WatchEvent } from '#model/cluster/watch.ts'
 import { rowOf } from '#model/kinds.ts'
 import { networksOf } from '#model/network.ts'
 import type { ClusterView, ObservedKey } from '#model/observed.ts'
-import { serviceView } from '#model/service.ts'
+import { releaseById, releaseKind } from '#model/releases/release.ts'
+import { servicesInStack, serviceView } from '#model/service.ts'
 import { taskView } from '#model/task.ts'
 import { summarizeNetwork, summarizeNode, summarizeService, summarizeTask } from './summaries.ts'
 import { trafficKind } from '#model/traffic/state.ts'
@@ -37,14 +39,23 @@ interface Candidates {
   hasNetworks: boolean
 }
 
+/** How often a service is judged without any change, if time alone can change its state. */
+const rejudgeAfterMs = 5000
+
+/** Whether a service can recover, or become late, without a change. */
+const dependsOnTime = ({ Health, Job, CrashedTasks }: ServiceSummary): boolean =>
+  (Health.Level !== 'ok' && Health.Level !== 'idle') ||
+  Job?.NextExecution !== undefined ||
+  CrashedTasks !== undefined
+
 /** Remembers what one client of `GET /mesh/watch` has received, and computes its next event. It omits one-offs. */
 export class WatchCursor {
   /** Id → the JSON that was sent, for all objects but tasks. */
   readonly #sent = new Map<string, string>()
   /** Task id → service id, so that a removed task changes the counts of its service. */
   readonly #serviceOfTask = new Map<string, string>()
-  /** The ids of the services with failing tasks. They recover by time alone, without any change. */
-  readonly #failing = new Set<string>()
+  /** Service id → when it was judged, for the services whose state can change by time alone. */
+  readonly #judgedAtMs = new Map<string, number>()
   #catalog: Revision<ObjectRef> | undefined
   #observed: Revision<ObservedKey> | undefined
   #leader: NodeId | null = null
@@ -116,14 +127,19 @@ export class WatchCursor {
       if (wasSent) yield ['Removed', JSON.stringify(id)]
     }
 
-    for (const id of services.union(this.#failing)) {
-      this.#failing.delete(id)
+    for (const [id, atMs] of this.#judgedAtMs) {
+      if (Math.abs(nowMs - atMs) >= rejudgeAfterMs) services.add(id)
+    }
+    let context: ServiceContext | undefined
+    for (const id of services) {
+      this.#judgedAtMs.delete(id)
       const object = catalog.get('service', id)
       if (object === undefined || serviceView(object).body.OneOff) continue
-      const steps = summarizeService(object, view, nowMs)
+      context ??= doctorContextOf(view, nowMs)
+      const steps = summarizeService(object, context)
       let step = steps.next()
       for (; step.done !== true; step = steps.next()) yield ['Services', null]
-      if (step.value.FailingTasks) this.#failing.add(id)
+      if (dependsOnTime(step.value)) this.#judgedAtMs.set(id, nowMs)
       yield ['Services', this.#ifChanged(step.value)]
     }
   }
@@ -150,6 +166,12 @@ function candidatesOf(
   }
   for (const { kind, id } of refs) {
     if (kind === trafficKind) found.services.add(id)
+    if (kind === releaseKind) {
+      const stack = releaseById(catalog, id)?.Stack
+      for (const service of stack ? servicesInStack(catalog, stack) : []) {
+        found.services.add(service.id)
+      }
+    }
     const field = rowOf(kind)?.watch ?? 'unwatched'
     if (field === 'unwatched') continue
     if (catalog.get(kind, id) === undefined) found.removed.add(id)

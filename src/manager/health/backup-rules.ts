@@ -1,5 +1,6 @@
 // The rules for backups.
 import type { NodeId } from '#mesh/base/ids.ts'
+import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { explainUnpaused, readBackupProblem } from '#model/backup/backup-problem.ts'
 import { backupSubjectsOf, volumesToBackUp } from '#model/backup/planning/coverage.ts'
 import { humanBytes } from '#model/formats/units.ts'
@@ -9,13 +10,19 @@ import { cleanupErrorOf, wasBackedUp } from '#model/backup/repository.ts'
 import { maxMissingDays } from '#model/backup/run-record.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { observedNodes, type Examination } from '#model/diagnosis/observations.ts'
-import type { Finding } from '#model/diagnosis/report.ts'
+import { healthOfFinding, type Finding } from '#model/diagnosis/report.ts'
+import type { ApiHealth } from '#model/health.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
 import { dataRemedies, wordRemedy } from '#model/remedies.ts'
-import type { BackupOverview, BackupReport, BackupStatus } from '#model/responses/backups.ts'
+import type {
+  BackupOverview,
+  BackupReport,
+  BackupStatus,
+  JudgedBackup,
+} from '#model/responses/backups.ts'
 import { quote } from '#mesh/base/mesh-error.ts'
 import { readNodeError } from '#model/node-errors.ts'
-import { backupOverviewOf, backupReportsOf } from '../backup/planning/status.ts'
+import { backupOverviewOf, backupReportsOf, storedAtHomeOf } from '../backup/planning/status.ts'
 import { gapOf, type CheckSummary, type DoctorCheck } from './check.ts'
 import {
   defaultHoldMs,
@@ -36,6 +43,7 @@ const problems: Partial<Record<BackupStatus, string>> = {
 const maxNamedVolumes = 5
 
 const listBackups = '`meshctl backup ls`'
+const addTarget = '`meshctl backup target add`'
 
 const warning = (names: readonly string[], what: string, hint: string): Finding[] =>
   names.length === 0 ? [] : [{ severity: 'warning', what, hint }]
@@ -60,7 +68,6 @@ export const backupsCheck: DoctorCheck = {
 }
 
 function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOverview): Finding[] {
-  const addTarget = '`meshctl backup target add`'
   return [
     ...checkBlockedTargets(reports),
     ...reports.flatMap(checkBackup),
@@ -80,12 +87,47 @@ function checkBackups({ reports, skipped, unserved, storedAtHome }: BackupOvervi
         ? `add a target with ${addTarget}`
         : 'they apply only to kept volumes, and to the mounts that mesh.backup.include lists',
     ),
-    ...warning(
-      storedAtHome,
-      `the only backups of ${listOf(storedAtHome)} are on the same node as the data`,
-      `add a target elsewhere with ${addTarget}`,
-    ),
+    ...checkStoredAtHome(storedAtHome),
   ]
+}
+
+const checkStoredAtHome = (names: readonly string[]): Finding[] =>
+  warning(
+    names,
+    `the only backups of ${listOf(names)} are on the same node as the data`,
+    `add a target elsewhere with ${addTarget}`,
+  )
+
+/** Adds the state of each repository to its report. */
+export function judgeBackups(
+  catalog: CatalogReader,
+  reports: readonly BackupReport[],
+): JudgedBackup[] {
+  const atHome = new Set(storedAtHomeOf(catalog).map(({ ID }) => ID))
+  return reports.map((report) => ({
+    ...report,
+    Health: healthOfBackup(report, atHome.has(report.Volume?.ID ?? '')),
+  }))
+}
+
+function healthOfBackup(report: BackupReport, isStoredAtHome: boolean): ApiHealth {
+  const { Status, Problem, Method, Volume } = report
+  if (Problem !== undefined) {
+    const [finding] = [...checkBlockedTargets([report]), ...checkBackup(report)]
+    // The finding about a volume whose home was removed has the remedy.
+    return finding ? healthOfFinding(Status, finding) : { Level: 'error', Text: Status, Problem }
+  }
+  if (Status !== 'ok') return { Level: 'idle', Text: Status }
+
+  const [warned] = [
+    ...checkStoredAtHome(isStoredAtHome && Volume ? [Volume.Name] : []).map((it) =>
+      healthOfFinding('only on its home', it),
+    ),
+    ...checkMissing(report).map((it) => healthOfFinding('some are missing', it)),
+    ...checkUnfinished(report).map((it) => healthOfFinding('unfinished', it)),
+    ...checkUnpaused([report]).map((it) => healthOfFinding('not of one instant', it)),
+  ]
+  return warned ?? { Level: 'ok', Text: Method === 'dump' ? 'dump ok' : 'ok' }
 }
 
 /** Reports the data that would be backed up if there were a target. */

@@ -9,7 +9,8 @@ import { nodesWithKeyType, oldKeyType } from '#model/cluster/node-versions.ts'
 import { latestUsersOf, lifetimeMsOf, renewalCommand } from '#model/cluster/user.ts'
 import { countObserved } from '#model/diagnosis/observations.ts'
 import type { Examination, Expiry, NodeObservation } from '#model/diagnosis/observations.ts'
-import type { Finding } from '#model/diagnosis/report.ts'
+import { healthOfFinding, type Finding } from '#model/diagnosis/report.ts'
+import type { ApiHealth } from '#model/health.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
 import type { NodeView } from '#model/node.ts'
@@ -84,16 +85,20 @@ function checkCertificates(examination: Examination): Finding[] {
       checkRenewal(examination, "the node's certificate", observation.certificate),
     ),
     ...checkEdgeCertificates(examination.edgeCertificates, nowMs),
-    ...checkSelfSigned(examination.edgeCertificates),
+    ...(hasOwnDefault(examination.edgeCertificates)
+      ? []
+      : checkSelfSigned(examination.edgeCertificates)),
     ...checkLego(examination),
     ...expiries.flatMap((expiry) => checkExpiry(expiry, nowMs)),
   ]
 }
 
+/** Whether an own default certificate takes the place of the self-signed one. */
+export const hasOwnDefault = (certificates: readonly CertificateReport[]): boolean =>
+  certificates.some(({ IsDefault }) => IsDefault)
+
 /** Reports the sites for which no certificate can be ordered, grouped by the reason. No CA serves `localhost`. */
 function checkSelfSigned(certificates: readonly CertificateReport[]): Finding[] {
-  // An own default certificate takes the place of the self-signed one.
-  if (certificates.some(({ IsDefault }) => IsDefault)) return []
   const affected = certificates.filter(
     ({ Status, Names }) => Status === 'none' && !Names.every(isLocalhostName),
   )
@@ -245,3 +250,36 @@ export const edgeCertificates = ({ view, nowMs }: HealthFacts): Condition[] =>
       holdMs: isOrdered ? orderHoldMs : defaultHoldMs,
     }))
   })
+
+const certificateLevels: Readonly<Record<CertificateReport['Status'], ApiHealth['Level']>> = {
+  valid: 'ok',
+  renewing: 'changing',
+  ordering: 'changing',
+  unused: 'idle',
+  expired: 'idle',
+  none: 'idle',
+  failed: 'unconfirmed',
+  'not yet valid': 'unconfirmed',
+}
+
+/**
+ * Returns the state of one certificate of the edge, or of a name without one.
+ *
+ * @param hasDefault - See `hasOwnDefault`.
+ */
+export function healthOfCertificate(
+  report: CertificateReport,
+  hasDefault: boolean,
+  nowMs: number,
+): ApiHealth {
+  const { Status } = report
+  const Text = Status === 'none' ? 'no certificate' : Status
+  const [finding] = [
+    ...checkEdgeCertificates([report], nowMs),
+    ...(hasDefault ? [] : checkSelfSigned([report])),
+  ]
+  if (finding === undefined) return { Level: certificateLevels[Status], Text }
+  const isRenewed = report.OrderedNames.length > 0 && report.Source !== 'own'
+  const ofValid = isRenewed ? 'renewal fails' : 'expires soon'
+  return healthOfFinding(Status === 'valid' ? ofValid : Text, finding)
+}

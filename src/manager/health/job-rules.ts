@@ -53,7 +53,7 @@ export const jobsCheck: DoctorCheck = {
  * Converts each problem of one job (failed, overdue, skipped) to a condition with its text and
  * hint.
  */
-function checkJob(
+export function checkJob(
   { id, name }: ServiceView,
   { failed, overdue, skipped }: JobProblems,
 ): Record<keyof JobProblems, Condition | null> {

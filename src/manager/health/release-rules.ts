@@ -1,5 +1,8 @@
 // The rules for releases. They show the stored state of each stack's newest release, and infer none.
+import { printable } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { healthOfFinding } from '#model/diagnosis/report.ts'
+import type { ApiHealth } from '#model/health.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { listOf } from '#model/formats/words.ts'
 import {
@@ -52,6 +55,17 @@ export const releaseVerdicts = (catalog: CatalogReader): Verdict[] =>
         ? conditionOf(catalog, release)
         : undecided('update-failed', alertIdOf(release)),
     )
+
+/** Returns the state of a release. Only a stack's newest release has a finding, because a later one settles it. */
+export function healthOfRelease(catalog: CatalogReader, release: Release): ApiHealth {
+  const { Stack, Number, State } = release
+  if (State === 'succeeded') return { Level: 'ok', Text: State }
+  if (isGoingOn(release)) return { Level: 'changing', Text: State }
+  const isNewest = releasesOf(catalog, Stack)[0]?.Number === Number
+  if (isNewest && State !== 'replaced') return healthOfFinding(State, conditionOf(catalog, release))
+  const Problem = printable(causeOf(release))
+  return { Level: 'idle', Text: State, ...(Problem !== '' && { Problem }) }
+}
 
 function conditionOf(catalog: CatalogReader, release: Release): Condition {
   const { Stack, Number, AtMs, State, Cause } = release

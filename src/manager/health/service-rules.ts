@@ -16,6 +16,7 @@ import { isScaledToZero } from '#model/service-mode.ts'
 import { activeServicesOf, serviceByName, servicesOf, type ServiceView } from '#model/service.ts'
 import { isPortOpen, portsOfTask } from '#model/task-ports.ts'
 import {
+  endedAtMs,
   holdsSlot,
   hasEndedByItself,
   newestFirst,
@@ -68,7 +69,8 @@ export interface ServiceFacts {
   readonly explanations: ReadonlyMap<string, Explanation>
 }
 
-interface ServiceContext extends Omit<ServiceFacts, 'explanations'> {
+/** What the rules for services share in one pass over them. */
+export interface ServiceContext extends Omit<ServiceFacts, 'explanations'> {
   /** Returns the scheduler's reasons why `task` waits, or why a global service lacks tasks. */
   readonly explain: (service: ServiceView, task?: TaskView) => Explanation | null
   /** Whether a node was drained a short time ago. */
@@ -152,10 +154,7 @@ export function failingServices(examination: Examination): Condition[] {
       Problems.some(({ Severity }) => Severity === 'error') ? Services : [],
     ),
   )
-  const context = contextOf(view, nowMs, (service) =>
-    // Unmet constraints of a global service have their own finding.
-    unknownNode(view.catalog, service) === null ? explainPending(view, service) : null,
-  )
+  const context = doctorContextOf(view, nowMs)
   return lastingServices(view).flatMap((service) => {
     if (isScaledToZero(service.mode)) return []
     const tasks = slotTasksOf(view, service)
@@ -165,6 +164,31 @@ export function failingServices(examination: Examination): Condition[] {
       missing && { ...missing, nodes: nodesOfServices(examination, [service.name]) },
     ].flatMap((it) => (it && isCondition(it) ? { ...it, followsOutage: true } : []))
   })
+}
+
+/** Returns the context of a manager that need not lead, which asks the scheduler itself why a task waits. */
+export const doctorContextOf = (view: ClusterView, nowMs: number): ServiceContext =>
+  contextOf(view, nowMs, (service) =>
+    // Unmet constraints of a global service have their own finding.
+    unknownNode(view.catalog, service) === null ? explainPending(view, service) : null,
+  )
+
+const decided = (verdict: Verdict | null): Condition | null =>
+  verdict !== null && isCondition(verdict) ? verdict : null
+
+/** Applies each rule for a service that is no job. A rule without a finding gives null. */
+export function checkService(
+  context: ServiceContext,
+  service: ServiceView,
+): Record<'failing' | 'unplaced' | 'notServing' | 'failedUpdate' | 'heldCanary', Condition | null> {
+  const tasks = slotTasksOf(context.view, service)
+  return {
+    failing: decided(failing(context, service, tasks)),
+    unplaced: decided(unplaced(context, service, tasks)),
+    notServing: decided(notServing(context, service, tasks, false)),
+    failedUpdate: describeFailedUpdate(service),
+    heldCanary: heldCanary(context.view, service),
+  }
 }
 
 /** Lists the conditions of each service and job, except those for which the alert about a release stands. */
@@ -233,12 +257,18 @@ const isUp = ({ isRunnable, state }: TaskView): boolean => isRunnable && state =
  * later update completes. A rollback on request is no problem.
  */
 function failedUpdate({ catalog }: ClusterView, service: ServiceView): Verdict | null {
+  const failure = describeFailedUpdate(service)
+  const isOpen =
+    failure === null
+      ? isUpdating(service)
+      : wasStartedByRelease(catalog, service, service.updateStatus?.StartedAt)
+  return isOpen ? undecided('update-failed', service.id) : failure
+}
+
+function describeFailedUpdate(service: ServiceView): Condition | null {
   const { id, name, updateStatus } = service
   const failure = failureOfUpdate(service)
-  if (failure === null) return isUpdating(service) ? undecided('update-failed', id) : null
-  if (wasStartedByRelease(catalog, service, updateStatus?.StartedAt)) {
-    return undecided('update-failed', id)
-  }
+  if (failure === null) return null
 
   const { isPaused, cause } = failure
   const subject = updateStatus?.State === 'rollback_paused' ? 'rollback' : 'update'
@@ -303,6 +333,30 @@ export function failingTaskIds(view: ClusterView, service: ServiceView, nowMs: n
   return unsteadySlots(slotTasksOf(view, service))
     .filter((slot) => typeof healthOfSlot({ view, nowMs }, service, slot) !== 'string')
     .flatMap((slot) => newestFirst(slot)[0]?.id ?? [])
+}
+
+/**
+ * Lists the last crashed task of each slot, until its successor has run for so long that a further crash would
+ * begin a new series.
+ */
+export function latestCrashedTasks(
+  view: ClusterView,
+  service: ServiceView,
+  nowMs: number,
+): TaskView[] {
+  if (!isLasting(service) || isScaledToZero(service.mode)) return []
+  return unsteadySlots(slotTasksOf(view, service)).flatMap((slot) => {
+    const [newest, before] = newestFirst(slot)
+    if (newest === undefined) return []
+    const health = healthOfSlot({ view, nowMs }, service, slot)
+    if (typeof health !== 'string') return health.task
+
+    const last = newest.hasEnded ? newest : before
+    const isRecent = last !== undefined && nowMs - endedAtMs(last) < maxLoopRunMs
+    const hasFailed = last?.state === 'failed' || last?.state === 'rejected'
+    const hasCrashed = hasFailed && hasEndedByItself(last) && !wasInterrupted(last)
+    return isRecent && hasCrashed && hasCurrentContainer(last, service) ? last : []
+  })
 }
 
 function failing(

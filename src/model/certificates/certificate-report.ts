@@ -1,5 +1,6 @@
 // What operators see of certificates and orders. It names each field, so no key can get into it.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import type { ApiHealth } from '../health.ts'
 import { formatRfc3339 } from '../formats/rfc3339.ts'
 import { orderFor, type AcmeOrder } from './acme-order.ts'
 import {
@@ -58,6 +59,11 @@ export interface CertificateReport {
   readonly NextAttemptAt?: string | undefined
   /** The certificate chain. Only in the report of a single certificate. */
   readonly ChainPem?: string
+}
+
+/** A report with the verdict of the doctor's rules. */
+export interface JudgedCertificate extends CertificateReport {
+  readonly Health: ApiHealth
 }
 
 const stagingReason =

@@ -1,5 +1,6 @@
 // The bodies of `GET /mesh/watch` and `GET /mesh/whoami`. They are summaries for display, built from
 // an allow-list of fields: no environment, command, label, secret or credential is part of them.
+import type { ApiHealth } from '../health.ts'
 import type { DesiredState, JobStatus, Node, NodeSpec, TaskState, UpdateStatus } from '../docker.ts'
 import type { UserRole } from './user.ts'
 
@@ -70,15 +71,15 @@ export interface ServiceSummary {
   readonly Stack: string | undefined
   readonly Image: string
   readonly Mode: 'replicated' | 'global' | 'replicated-job' | 'global-job'
+  readonly Health: ApiHealth
   readonly RunningTasks: number
+  /** The running tasks for which a live node reports a process. */
+  readonly ConfirmedTasks: number
   readonly DesiredTasks: number
   /** The number of tasks that have completed. Only for a job. */
   readonly CompletedTasks: number | undefined
-  /** Only for a job: its latest run, when its schedule is due next, and its `JobProblems`. */
-  readonly Job:
-    | (Pick<JobStatus, 'State' | 'NextExecution'> &
-        Partial<Readonly<Record<'Failed' | 'Skipped', string>>>)
-    | undefined
+  /** Only for a job: its latest run, and when its schedule is due next. */
+  readonly Job: Pick<JobStatus, 'State' | 'NextExecution'> | undefined
   /** The running tasks that already have the current spec: the progress of a rollout. */
   readonly UpToDateTasks: number
   readonly UpdateStatus: UpdateStatus | undefined
@@ -92,6 +93,8 @@ export interface ServiceSummary {
   readonly StoppedReplicas?: number
   /** The id of the newest task of each slot that the doctor calls failing, as in a crash loop. */
   readonly FailingTasks?: readonly string[]
+  /** The id of the last crashed task of each slot that is failing, or has crashed within an hour. */
+  readonly CrashedTasks?: readonly string[]
   /**
    * The state of the service's canary, and whether it sleeps. Present if
    * `GET /services/{id}/traffic` has more to show.
@@ -100,8 +103,6 @@ export interface ServiceSummary {
     readonly CanaryPercent?: number
     /** The number that identifies the canary. The tasks of the new version have it as `Canary`. */
     readonly CanaryVersion?: number | undefined
-    /** The figures speak against the canary, so its step waits for an operator. */
-    readonly IsCanaryHeld?: true
     readonly IsAsleep?: true
   }
   readonly CanRollBack: boolean

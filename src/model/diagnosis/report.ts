@@ -1,6 +1,7 @@
 // The response of `GET /mesh/doctor`, and the findings that it is made of.
 import { printable, type Problem } from '#mesh/base/mesh-error.ts'
 import { countOf, listOf, withCause } from '../formats/words.ts'
+import type { ApiHealth } from '../health.ts'
 
 /** What a health rule returns. An `error` affects the cluster now, and a `warning` may do so later. */
 export interface Finding extends Problem {
@@ -55,6 +56,12 @@ export const toApiFinding = ({
   Remedy: hint,
   ...(topic && { Topic: topic }),
 })
+
+/** Returns the state of an object that has a finding. */
+export function healthOfFinding(Text: string, finding: Finding): ApiHealth {
+  const { Severity, Problem, Remedy } = toApiFinding(finding)
+  return { Level: Severity, Text, Problem, Remedy }
+}
 
 /** A finding in the report, with the name of its check. */
 export interface ReportedFinding extends ApiFinding {

@@ -2,6 +2,7 @@
 import type { Problem } from '#mesh/base/mesh-error.ts'
 import type { BackupRepository, BackupRun } from '../backup/repository.ts'
 import type { BackupTarget } from '../backup/target.ts'
+import type { ApiHealth } from '../health.ts'
 import type { BackupMethod } from '../labels/backup-labels.ts'
 
 /** A backup target as the API returns it, without its password. */
@@ -89,6 +90,11 @@ export interface BackupReport extends Omit<
   /** Why no run can start or go on now, such as a home that is down. */
   readonly Obstacle?: Problem
   readonly Running?: { readonly ID: string; readonly Action: BackupRun['Action'] }
+}
+
+/** A report with the verdict of the doctor's rules. */
+export interface JudgedBackup extends BackupReport {
+  readonly Health: ApiHealth
 }
 
 /** What `doctor` knows about backups. Volumes and services are given by name. */

@@ -1,6 +1,7 @@
 // The requests and responses of `/mesh/releases`.
 import type { StackTicket } from '../cluster/stack-ticket.ts'
 import type { ServiceDependency } from '../dependencies.ts'
+import type { ApiHealth } from '../health.ts'
 import type { DeployState, ServiceSpec } from '../docker.ts'
 import type { Release, ReleaseEntry } from '../releases/release.ts'
 import type { RollbackChoice } from '../releases/rollback-target.ts'
@@ -49,10 +50,16 @@ export interface ReleaseSummary extends Pick<
   'Stack' | 'Number' | 'User' | 'State' | 'Cause' | 'Rollback'
 > {
   readonly AgeMs: number
+  readonly Health: ApiHealth
 }
 
 /** A row of a stack's history. */
 export interface ReleaseRecord extends ReleaseSummary, Pick<Release, 'HasLostRestorePoint'> {
+  /** The services that it has added, changed or left out. */
+  readonly Changes: readonly {
+    readonly Service: string
+    readonly Kind: 'added' | 'changed' | 'left out'
+  }[]
   /** The images that differ from those before it, each with the name of its service. */
   readonly Images: readonly { readonly Service: string; readonly Image: string }[]
   /** Whether the restore point that it has made still exists. */
@@ -100,6 +107,10 @@ export interface RollbackPlan {
   readonly Undone: readonly { readonly Name: string; readonly Fields: readonly string[] }[]
   /** The restore point that it takes, or without `HasData` the one that `--data` would take with these specs. */
   readonly RestorePoint?: RestorePointReport
+  /** The command that returns these specs with that restore point. Absent if no command does. */
+  readonly DataCommand?: string
+  /** The services at which the newest release has paused, each with the reason why it did not go back. */
+  readonly Paused: readonly { readonly Name: string; readonly Obstacle: string }[]
 }
 
 /** A rollback whose plan a person has seen. It is refused if a release or the restore point has changed since. */

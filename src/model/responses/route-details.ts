@@ -1,5 +1,5 @@
 // The response of `GET /mesh/routes/inspect`.
-import type { CertificateReport } from '../certificates/certificate-report.ts'
+import type { JudgedCertificate } from '../certificates/certificate-report.ts'
 import type { Middleware } from '../edge/middleware.ts'
 
 /** What a request of one router passes. It adds to the router's entry in `GET /mesh/routes`. */
@@ -8,7 +8,7 @@ export interface RouteDetails {
   readonly Middlewares: readonly ApiRouteStep[]
   readonly Targets: readonly ApiRouteTarget[]
   /** The hosts for which the edge terminates TLS. Without `Certificate`, a host gets the self-signed default. */
-  readonly Hosts: readonly { readonly Name: string; readonly Certificate?: CertificateReport }[]
+  readonly Hosts: readonly { readonly Name: string; readonly Certificate?: JudgedCertificate }[]
 }
 
 /** A middleware without its options, which may be credentials. */

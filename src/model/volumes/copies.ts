@@ -66,6 +66,11 @@ export interface VolumeCopy {
   readonly Epoch?: number
   /** Of a `current` copy: what its marker proves. */
   readonly Proof?: HomeCandidate['kind']
+  /** Of a restore point: its id, and the name of its stack or service. */
+  readonly RestorePoint?: string
+  readonly Owner?: string
+  /** The number of the release that has made the restore point. The API adds it. */
+  readonly Release?: number
   readonly IsVerified?: boolean
   readonly IsDump?: true
   /** The backup has lost most of its size, so no hint names it. */
@@ -269,13 +274,16 @@ function restorePointCopies(view: ClusterView, { id, name, home }: VolumeView): 
   const record = view.observed.volumes.get(node.id)?.get(name)
   if (record !== undefined && record.marker?.id !== id) return []
 
-  return restorePointsOf(view.catalog).flatMap(([, point]) => {
+  return restorePointsOf(view.catalog).flatMap(([pointId, point]) => {
     if (point.Phase !== 'ready' || homesIn(point).get(id) !== home) return []
 
     const Folder = restorePointFolder(point)
+    const owner = point.Owner ?? pointId
     return {
       ID: `${node.name}/${Folder}`,
       Kind: 'restore-point',
+      Owner: serviceById(view.catalog, owner)?.name ?? owner,
+      RestorePoint: point.Id,
       Place: node.name,
       At: formatRfc3339(point.FinishedAtMs ?? point.StepAtMs),
       Unavailable: isNodeLost(view, node.id) ? `${node.name} is down` : '',

@@ -17,6 +17,7 @@ declare module '#mesh/base/mesh-error.ts' {
       | 'host-commands-denied'
       | 'is-manager'
       | 'method-not-allowed'
+      | 'no-earlier-release'
       | 'no-effect-yet'
       | 'no-registry'
       | 'not-a-manager'

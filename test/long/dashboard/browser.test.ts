@@ -75,7 +75,8 @@ const pages = [
   ['#/services/web/tasks', 'web', 'Peak'],
   ['#/routes', 'Routes', 'Shadowed'],
   ['#/routes/staff', 'staff', 'Where the time went'],
-  ['#/routes?search=web.localhost', 'Routes', 'gets the request'],
+  ['#/routes?search=web.localhost', 'Routes', 'gets this URL'],
+  ['#/stacks/shop', 'shop', 'No releases'],
   ['#/routes/cart', 'cart', 'This route is shadowed'],
   ['#/ingress', 'Edge and published ports', 'self-signed'],
   ['#/map', 'Map', 'web.localhost'],
@@ -142,6 +143,10 @@ test('the first page leads to a dead login server and a dead outside server', as
   await panel.getByRole('link', { name: 'locked.test' }).click()
   await page.locator('.notice.bad', { hasText: 'Middleware gate@file fails' }).waitFor()
   assert.equal(await page.getByText('is slow').count(), 0)
+  await page
+    .getByRole('group', { name: 'Failed requests' })
+    .getByRole('row', { name: /GET \/.* gate@file/ })
+    .waitFor()
 
   await showPage(page, '#/map', 'Map')
   await page.getByRole('link', { name: /^locked.test.*asks gate for a login/ }).waitFor()
@@ -194,6 +199,8 @@ test('no page is wider than a phone', async () => {
     for (const table of await page.getByRole('group', { name: /^Task/ }).all()) {
       assert.equal(await table.evaluate((it) => it.scrollWidth - it.clientWidth), 0, name)
     }
+    const node = await page.locator('.node-name').first().boundingBox()
+    assert.ok(node !== null && node.height < 30, "a node's name has one line")
   }
   await page.setViewportSize({ width: 1280, height: 800 })
 })
@@ -232,6 +239,30 @@ test('the log of a crash loop has its first failure', async () => {
 test('the page of a broken service opens with the cause', async () => {
   await showPage(page, '#/services/failing', 'failing')
   assert.match((await page.locator('.tabs + *').textContent()) ?? '', /^1 task failed\..*exit/)
+  const link = page.getByRole('link', { name: 'See its log' })
+  assert.match((await link.getAttribute('href')) ?? '', /^#\/services\/failing\/logs\?task=\w+$/)
+})
+
+test('the history of tasks leads to the log of an ended task, which is read only once', async () => {
+  const urls: string[] = []
+  const onSocket = (socket: WebSocket): void => void urls.push(socket.url())
+  page.on('websocket', onSocket)
+  await showPage(page, '#/services/failing/tasks', 'failing')
+  await page
+    .getByRole('group', { name: 'Task history' })
+    .getByRole('link', { name: 'failing.1' })
+    .click()
+  await page.getByText('No output yet').waitFor()
+  await page.waitForTimeout(7000)
+  page.off('websocket', onSocket)
+  assert.equal(urls.filter((url) => /\/tasks\/.*follow=1/.test(url)).length, 1)
+})
+
+test('the stacks and services with problems come first', async () => {
+  await showPage(page, '#/services', 'Stacks and services')
+  await page.getByText('Failing', { exact: true }).waitFor()
+  assert.equal(await page.locator('.panel h2').first().textContent(), 'Not in a stack')
+  assert.equal(await page.locator('.service-link').first().textContent(), 'failing')
 })
 
 test('idle services do not hide an outage, and a link lists the services to check', async () => {
@@ -244,7 +275,9 @@ test('idle services do not hide an outage, and a link lists the services to chec
   await page.getByRole('row', { name: /^a6.test.*Scaled to 0/ }).waitFor()
   await showPage(page, '#/', 'Cluster')
   const panel = page.getByRole('group', { name: 'Need attention' })
-  await panel.getByRole('row', { name: 'z.test broken No ready task' }).waitFor()
+  await panel
+    .getByRole('row', { name: /^z.test broken No ready task 0.1 running: no suitable node/ })
+    .waitFor()
   await panel.getByRole('row', { name: 'failing Failing' }).waitFor()
   assert.equal(await panel.getByText(/^a\d/).count(), 0)
 

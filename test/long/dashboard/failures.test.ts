@@ -92,8 +92,11 @@ test('the dashboard while things fail', async (t) => {
       await row('Backups', /^rows spare failed .*exited with 1/).waitFor()
       await row('Mounts without a backup', /\/ ?media site it is excluded/).waitFor()
       await row('Mounts without a backup', /^blobs cache .*mesh.backup=none/).waitFor()
-      await row('Kept volumes', /^rows .* never never none outside its home$/).waitFor()
-      await row('Restore points', /^notes n1 /).waitFor()
+      await row(
+        'Kept volumes',
+        /^rows .*backup: failed .* never never none outside its home$/,
+      ).waitFor()
+      await row('Restore points', /^notes n1 .*Before a deploy of notes/).waitFor()
       await row('Backup targets', /^spare node:n2 /).waitFor()
       await checkLayout()
     },
@@ -115,7 +118,7 @@ test('the dashboard while things fail', async (t) => {
       // Nothing listens at this directory.
       await ctl('edge update --acme-email ops@example.com --acme-directory https://127.0.0.1:1/dir')
       await showPage(page, '#/ingress', 'Edge and published ports')
-      await row('Certificates', /^shop\. ?example\. ?com failed /).waitFor()
+      await row('Certificates', /^shop\. ?example\. ?com failed .*meshctl cert renew/).waitFor()
       await checkLayout()
       await showPage(page, '#/doctor', 'Doctor')
       await notice(/certificate for shop.example.com could not be ordered/).waitFor()

@@ -4,6 +4,7 @@ import { effectiveSpecOf, namedAnonymousMountsOf } from '#model/anonymous-volume
 import { isJob } from '#model/jobs/job.ts'
 import { stoppedLabel } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
+import type { RollbackPlan } from '#model/responses/releases.ts'
 import { describeSpecChange, specChanges, type SpecChange } from '#model/spec-changes.ts'
 import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
 import { withNetworkNames, type DeployedNetwork } from './plan.ts'
@@ -77,3 +78,35 @@ export const describeRollback = (steps: readonly RollbackStep[]): string[] =>
     `roll back ${isJob(service.Spec.Mode) ? 'job' : 'service'} ${service.Spec.Name}`,
     ...changes.map((change) => `  ${describeSpecChange(change)}`),
   ])
+
+/** Names the state to which a stack returns. */
+export const describeTarget = ({ Target }: RollbackPlan): string =>
+  `${Target.IsBefore ? 'what ran before ' : ''}release ${Target.Number}`
+
+/** Whether the stack already runs the specs of a plan, and has no release that the rollback would end. */
+export const changesNoCode = ({ Specs, Stopped, IsUnfinished }: RollbackPlan): boolean =>
+  Specs.length + Stopped.length === 0 && !IsUnfinished
+
+/** Describes the rollback of a stack with these services: its lines, and a warning for each writer that it endangers. */
+export function describeStackRollback(
+  plan: RollbackPlan,
+  services: readonly ApiService[],
+  networks: readonly DeployedNetwork[],
+): { readonly lines: string[]; readonly dangers: string[] } {
+  const serving = services.filter(({ Inactive }) => Inactive === undefined)
+  const steps = planReturn(serving, plan.Specs, networks)
+  const started = plan.Specs.filter(({ Name }) => !serving.some(({ Spec }) => Spec.Name === Name))
+  const lines = [
+    `return to ${describeTarget(plan)}`,
+    ...describeRollback(steps.filter(({ changes }) => changes.length > 0)),
+    ...started.map(({ Name }) => `bring back service ${Name}`),
+    ...plan.Stopped.map((name) => `stop service ${name}, which was created since`),
+  ]
+  return { lines, dangers: describeEndangeredData(steps) }
+}
+
+/** Words a change by hand that a rollback would undo. */
+export const describeUndoing = ({ Name, Fields }: RollbackPlan['Undone'][number]): string =>
+  Fields.length === 0
+    ? `${Name} was created by hand, and would stop`
+    : `${listOf(Fields)} of ${Name} ${Fields.length === 1 ? 'was' : 'were'} changed by hand, and would be undone`

@@ -30,6 +30,8 @@ const documents = [
   'GET /mesh/images',
   'GET /mesh/ingress',
   'GET /mesh/notifications',
+  'GET /mesh/releases',
+  'GET /mesh/releases/{}',
   'GET /mesh/routes',
   'GET /mesh/routes/explain',
   'GET /mesh/routes/inspect',

@@ -33,9 +33,15 @@ export async function redeemToken(Token: string): Promise<void> {
 /**
  * Sends a request with the session's token: a POST if it has a `body`, or else a GET.
  *
+ * @param mayChange - Whether the request can change the cluster.
  * @throws Error with a message for the user, if the request fails or its status is not 2xx.
  */
-async function send(path: string, signal: AbortSignal, body?: object): Promise<Response> {
+async function send(
+  path: string,
+  signal: AbortSignal,
+  body?: object,
+  mayChange = false,
+): Promise<Response> {
   const authorization = `Bearer ${localStorage.getItem(sessionKey) ?? ''}`
   const options =
     body === undefined
@@ -47,7 +53,7 @@ async function send(path: string, signal: AbortSignal, body?: object): Promise<R
         }
   const response = await fetch(path, { ...options, signal }).catch((cause: unknown) => {
     if (cause instanceof DOMException && cause.name === 'TimeoutError') {
-      const outcome = body === undefined ? '' : '. The change may still take effect'
+      const outcome = mayChange ? '. The change may still take effect' : ''
       throw new Error(
         `No answer came in time. The cluster or the connection to it is slow${outcome}`,
         { cause },
@@ -58,7 +64,8 @@ async function send(path: string, signal: AbortSignal, body?: object): Promise<R
   if (response.ok) return response
   if (response.status === 401 && path !== '/session') isSignedOut.value = true
   const error = (await response.json().catch(() => ({}))) as Partial<ErrorResponse>
-  throw new Error(error.message ?? `The request failed with status ${response.status}`)
+  const message = error.message ?? `The request failed with status ${response.status}`
+  throw new Error(error.hint ? `${message}. Try: ${error.hint}` : message)
 }
 
 /** Reads a whole response. It has a timeout besides `signal`. */
@@ -91,14 +98,16 @@ export async function call<Name extends ProxiedRead>(
   return JSON.parse(await getText(path + formatQuery(query), limits.signal, limits.timeoutMs))
 }
 
-/** Asks for an action on the service with this id. */
+/** Asks for an action on the service with this id, or with `isPlanning` only for its plan. */
 export async function postAction(
   id: string,
   name: ActionName,
   body: object,
+  isPlanning: boolean,
 ): Promise<ActionResult> {
   const limit = AbortSignal.timeout(requestTimeoutMs)
-  return (await (await send(`/api/services/${id}/${name}`, limit, body)).json()) as ActionResult
+  const response = await send(`/api/services/${id}/${name}`, limit, body, !isPlanning)
+  return (await response.json()) as ActionResult
 }
 
 /** The callbacks of `readStream`. */

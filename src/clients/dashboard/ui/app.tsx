@@ -17,6 +17,7 @@ import { RoutePage } from './views/routes/route-page.tsx'
 import { RoutesPage } from './views/routes/routes-page.tsx'
 import { ServicePage } from './views/service-page.tsx'
 import { ServicesPage } from './views/services-page.tsx'
+import { StackPage } from './views/stack-page.tsx'
 import { VolumesPage } from './views/volumes-page.tsx'
 
 /** The root component. */
@@ -67,7 +68,10 @@ export function App(): JSX.Element {
 function titleOf(current: PageLocation | null): string {
   if (current?.section === 'cluster' && current.name !== undefined) return nameOfNode(current.name)
   return (
-    current?.name ?? sections.find(({ name }) => name === current?.section)?.title ?? 'Dashboard'
+    current?.stack ??
+    current?.name ??
+    sections.find(({ name }) => name === current?.section)?.title ??
+    'Dashboard'
   )
 }
 
@@ -170,7 +174,8 @@ const pages = {
   doctor: DoctorPage,
 }
 
-function renderPage({ section, name, tab = 'overview' }: PageLocation): JSX.Element {
+function renderPage({ section, name, stack, tab = 'overview' }: PageLocation): JSX.Element {
+  if (stack !== undefined) return <StackPage key={stack} name={stack} />
   if (section === 'cluster' && name !== undefined) return <NodePage id={name} />
   if (section === 'services' && name !== undefined) {
     return <ServicePage name={name} tab={tab} />

@@ -13,6 +13,8 @@ export interface ChosenLog {
   readonly path: string
   /** The id of a removed task whose lines alone are wanted. Only its service's log has them. */
   readonly removedTask?: string | undefined
+  /** Whether it is the log of one task that has ended, so that it gets no more lines. */
+  readonly hasEnded: () => boolean
   /** How far the log reaches back. Null for all that the nodes have kept. */
   readonly maxAgeMs: number | null
   /** Returns the name of the task that wrote a line. */

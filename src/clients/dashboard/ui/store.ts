@@ -5,7 +5,7 @@ import type { ClusterStats } from '#model/stats/stats-api.ts'
 import type { DashboardIdentity } from '../server/api-proxy.ts'
 import { call, readStream } from './api.ts'
 import { applyWatchEvent, emptyCluster, sortByName, WatchDecoder } from './logic/cluster-state.ts'
-import { healthOfService, withServing, type HealthLabel } from './logic/health.ts'
+import { labelOf, withServing, type HealthLabel } from './logic/health.ts'
 import type { PageLocation } from './logic/location.ts'
 import { assignColors } from './logic/tiles.ts'
 import { repeatWhileVisible } from './polling.ts'
@@ -99,9 +99,6 @@ async function readStats(signal: AbortSignal): Promise<void> {
   })
 }
 
-/** Returns the state of a service, in view of its tasks and of what its clients get. */
+/** Returns the state of a service, in view of what its clients get. */
 export const currentHealthOf = (service: ServiceSummary): HealthLabel =>
-  withServing(
-    healthOfService(service, Date.now(), tasksByServiceId.value.get(service.ID)),
-    statsByServiceId.value.get(service.ID),
-  )
+  withServing(labelOf(service.Health), statsByServiceId.value.get(service.ID))

@@ -1,15 +1,15 @@
 // `stack rollback`: deploys an earlier state of a stack.
-import { listOf } from '#model/formats/words.ts'
 import { isJob } from '#model/jobs/job.ts'
-import { rollbackCommand, type RollbackChoice } from '#model/releases/rollback-target.ts'
+import type { RollbackChoice } from '#model/releases/rollback-target.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { RollbackPlan } from '#model/responses/releases.ts'
 import { refusalOf } from '../../api-client/client-error.ts'
 import { describeSetAside, offerDataRollback } from '../../api-client/restore-point.ts'
 import {
-  describeEndangeredData,
-  describeRollback,
-  planReturn,
+  changesNoCode,
+  describeStackRollback,
+  describeTarget,
+  describeUndoing,
 } from '../../compose/stack/rollback-plan.ts'
 import { checkChange } from '../access/check.ts'
 import type { NamedRisk } from '../access/risk-texts.ts'
@@ -98,36 +98,25 @@ async function confirmPlan(
   flags: RollbackFlags,
 ): Promise<boolean> {
   const { client, io } = session
-  const { Target, Specs, Stopped, RestorePoint } = plan
+  const { Specs, Stopped, RestorePoint, DataCommand } = plan
   const point = choice.HasData ? RestorePoint : undefined
-  const target = `${Target.IsBefore ? 'what ran before ' : ''}release ${Target.Number}`
-  if (Specs.length + Stopped.length === 0 && point === undefined && !plan.IsUnfinished) {
+  if (changesNoCode(plan) && point === undefined) {
     throw conflictError(
-      `stack ${stack} already runs ${target}`,
+      `stack ${stack} already runs ${describeTarget(plan)}`,
       `see \`meshctl stack history ${stack}\``,
     )
   }
 
-  const offer = point
-    ? null
-    : offerDataRollback(RestorePoint ?? null, rollbackCommand(stack, { ...choice, HasData: true }))
+  const offer = point || !DataCommand ? null : offerDataRollback(RestorePoint ?? null, DataCommand)
   if (offer !== null) io.err(`warning: this leaves the data as it is; ${offer}\n`)
 
-  const serving = services.filter(({ Inactive }) => Inactive === undefined)
-  const steps = planReturn(serving, Specs, await client.call('GET /networks'))
-  const started = Specs.filter(({ Name }) => !serving.some(({ Spec }) => Spec.Name === Name))
-  const lines = [
-    `return to ${target}`,
-    ...describeRollback(steps.filter(({ changes }) => changes.length > 0)),
-    ...started.map(({ Name }) => `bring back service ${Name}`),
-    ...Stopped.map((name) => `stop service ${name}, which was created since`),
-  ]
+  const described = describeStackRollback(plan, services, await client.call('GET /networks'))
   const asks = point !== undefined && flags.yes !== true
   const isShown = flags.dryRun === true || flags.quiet !== true || asks
-  if (isShown) io.out(`${lines.join('\n')}\n`)
+  if (isShown) io.out(`${described.lines.join('\n')}\n`)
 
   const ofData = point ? announceDataReturn(io, stack, point, isShown) : []
-  const dangers = point ? [] : describeEndangeredData(steps)
+  const dangers = point ? [] : described.dangers
   for (const warning of dangers) io.err(`warning: ${warning}\n`)
   const style = { listsOn: 'out', risks: [...plan.Undone.map(riskOfUndoing), ...ofData] } as const
   if (!(await checkChange(session, { Services: Specs, RemovedServices: Stopped }, flags, style))) {
@@ -143,11 +132,8 @@ async function confirmPlan(
   return true
 }
 
-const riskOfUndoing = ({ Name, Fields }: RollbackPlan['Undone'][number]): NamedRisk => ({
-  id: `by-hand:${Name}`,
-  text:
-    Fields.length === 0
-      ? `${Name} was created by hand, and would stop`
-      : `${listOf(Fields)} of ${Name} ${Fields.length === 1 ? 'was' : 'were'} changed by hand, and would be undone`,
+const riskOfUndoing = (change: RollbackPlan['Undone'][number]): NamedRisk => ({
+  id: `by-hand:${change.Name}`,
+  text: describeUndoing(change),
   remedy: 'make the change again after the rollback',
 })

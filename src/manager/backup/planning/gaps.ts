@@ -1,5 +1,6 @@
 // The data that no backup holds.
 import type { CatalogReader } from '#mesh/catalog/types.ts'
+import { volumesToBackUp } from '#model/backup/planning/coverage.ts'
 import { hasKnownNode, isIncluded, needsInclusion } from '#model/backup/planning/included-mounts.ts'
 import { backupTargetsOf } from '#model/backup/target.ts'
 import { clusterOf } from '#model/cluster/cluster.ts'
@@ -49,18 +50,22 @@ export function skippedMountsOf(
 
 /** Lists the data that a label keeps out of the backups. */
 export function excludedMountsOf(catalog: CatalogReader): SkippedMount[] {
+  // A volume is backed up if the labels of its other users outweigh the exclusion.
+  const covered = new Set(volumesToBackUp(catalog).map(({ id }) => id))
   return servicesOf(catalog).flatMap((service) => {
     const label = backupSettingsOf(service.labels).isOff
       ? `${backupLabel}=none`
       : `${backupLabel}.exclude`
     const excluded = dataMountsOf(catalog, service).flatMap((mount) => {
       const { source, target, isExcluded } = mount
-      const volume = findOwnVolume(volumesNamed(catalog, source), service.name)?.body
+      const { id = '', body: volume } =
+        findOwnVolume(volumesNamed(catalog, source), service.name) ?? {}
       // Another stack's folder has backups of its own.
       const parts = (volume?.ExcludedParts ?? [])
         .map((part) => `${source}/${part}`)
         .filter((path) => volumesNamed(catalog, path).length === 0)
-      const isWhole = isExcluded && !(volume && isInExcludedPart({ service, mount }, volume))
+      const isWhole =
+        isExcluded && !covered.has(id) && !(volume && isInExcludedPart({ service, mount }, volume))
       return isWhole ? [source || target, ...parts] : parts
     })
     return [...new Set(excluded)].map((Mount) => ({

@@ -56,12 +56,6 @@ export function backupReportsOf(catalog: CatalogReader, nowMs: number): BackupRe
  */
 export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupOverview {
   const covered = backupSubjectsOf(catalog).filter(({ isCovered }) => isCovered)
-  const used = covered.filter(({ users }) => users.length > 0)
-  const storedAtHome = [...Map.groupBy(used, (it) => it.volume)].flatMap(([volume, subjects]) =>
-    volume && subjects.every(({ target }) => target.StoreNode === volume.home)
-      ? (subjects[0]?.body.Volume?.Name ?? [])
-      : [],
-  )
 
   // Find the services whose backup labels have no effect.
   const hasTarget = backupTargetsOf(catalog).length > 0
@@ -87,8 +81,20 @@ export function backupOverviewOf(catalog: CatalogReader, nowMs: number): BackupO
     keptVolumes,
     skipped,
     unserved,
-    storedAtHome,
+    storedAtHome: storedAtHomeOf(catalog).map(({ Name }) => Name),
   }
+}
+
+/** Lists the volumes of services whose only target is their own home. */
+export function storedAtHomeOf(catalog: CatalogReader): NonNullable<BackupRepository['Volume']>[] {
+  const used = backupSubjectsOf(catalog).filter(
+    ({ isCovered, users }) => isCovered && users.length > 0,
+  )
+  return [...Map.groupBy(used, (it) => it.volume)].flatMap(([volume, subjects]) =>
+    volume && subjects.every(({ target }) => target.StoreNode === volume.home)
+      ? (subjects[0]?.body.Volume ?? [])
+      : [],
+  )
 }
 
 /**

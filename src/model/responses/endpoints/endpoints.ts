@@ -2,7 +2,7 @@ import type { AddressReport, AddressResult } from '../../addresses/report.ts'
 import type { ProgramProblems } from '../../backup/programs.ts'
 import type { LegoProblem } from '../../certificates/lego-problem.ts'
 import type { CallRecord } from '../../calls/call-record.ts'
-import type { CertificateReport } from '../../certificates/certificate-report.ts'
+import type { CertificateReport, JudgedCertificate } from '../../certificates/certificate-report.ts'
 import type { StackTicket } from '../../cluster/stack-ticket.ts'
 import type { NodeLabels } from '../../cluster/node-preset.ts'
 import type { ApiSwarmHostFacts, OwnImportFacts } from '../../cluster/swarm-import.ts'
@@ -155,9 +155,9 @@ export interface Endpoints extends DataEndpoints {
   /** The first request of a deploy by meshctl 1.4. It is always refused. */
   'GET /mesh/stacks/{}/ticket': { response: null }
   /** Lists the newest release of each stack. */
-  'GET /mesh/releases': { response: releases.ReleaseSummary[] }
+  'GET /mesh/releases': { query: Stale; response: releases.ReleaseSummary[] }
   /** The parameter of these is the name of a stack. */
-  'GET /mesh/releases/{}': { response: releases.ReleaseRecord[] }
+  'GET /mesh/releases/{}': { query: Stale; response: releases.ReleaseRecord[] }
   'GET /mesh/releases/{}/ticket': { response: StackTicket }
   'POST /mesh/releases/{}': { body: releases.DeployRequest; response: releases.StoredRelease }
   'GET /mesh/releases/{}/progress': {
@@ -221,7 +221,7 @@ export interface Endpoints extends DataEndpoints {
   'POST /mesh/addresses': { body: requests.NewAddress; response: AddressResult }
   'POST /mesh/addresses/{}/move': { body: { Node: string }; response: AddressResult }
   'DELETE /mesh/addresses/{}': { response: null }
-  'GET /mesh/certificates': { query: Stale; response: CertificateReport[] }
+  'GET /mesh/certificates': { query: Stale; response: JudgedCertificate[] }
   'POST /mesh/certificates': {
     body: requests.NewCertificate
     response: extensions.AddedCertificate
@@ -306,7 +306,7 @@ export interface Endpoints extends DataEndpoints {
   }
   'POST /mesh/backup-targets/{}/update': { body: backups.BackupTargetUpdate; response: WriteResult }
   'DELETE /mesh/backup-targets/{}': { response: null }
-  'GET /mesh/backups': { query: Stale & BackupSelection; response: backups.BackupReport[] }
+  'GET /mesh/backups': { query: Stale & BackupSelection; response: backups.JudgedBackup[] }
   'GET /mesh/backups/gaps': {
     query: Pick<BackupSelection, 'name'> & Stale & { excluded?: Flag }
     response: backups.SkippedMount[]

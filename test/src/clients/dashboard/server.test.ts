@@ -15,13 +15,18 @@ import { startDashboard } from '#clients/dashboard/server/dashboard-server.ts'
 import type { ActionPlan } from '#clients/dashboard/server/service-actions.ts'
 import { describeSpecChange, specChanges } from '#model/spec-changes.ts'
 import type { ApiService } from '#model/responses/objects.ts'
+import type { ReleaseRecord } from '#model/responses/releases.ts'
 import type { ApiRouter } from '#model/responses/extensions.ts'
 import type { ClusterStats } from '#model/stats/stats-api.ts'
 import type { DocumentDelta } from '#model/responses/document-delta.ts'
+import { tasksOfService } from '#model/task.ts'
+import { restorePointOf, storeRestorePoint } from '#model/volumes/restore-point.ts'
+import { createVolume } from '#model/volumes/volume.ts'
 import { startApi, type ApiServer } from '#test/support/api-server.ts'
 import { waitFor } from '#test/support/eventually.ts'
 import { DashboardSession, nextEvent } from '#test/support/dashboard-session.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
+import { pauseNewestRelease, startReleasedStack } from '#test/support/released-stack.ts'
 import { fullSpec, type RenderedService } from '../../api/service-spec.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'meshd-dashboard-'))
@@ -128,7 +133,7 @@ test('routes, certificates and logs are read without a quorum', async () => {
   await api.call('POST', '/services/create', { Name: 'web', TaskTemplate, Mode })
   api.mesh.fault = new MeshError({ code: 'raft/no-leader', unreachable: [] })
   const logs = '/services/web/logs?stdout=1'
-  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates']) {
+  for (const path of ['/mesh/routes', '/mesh/edge', '/mesh/certificates', '/mesh/releases']) {
     assert.equal((await browser.call(`/api${path}`)).status, 200, path)
     assert.equal((await api.call('GET', path)).status, 503, path)
   }
@@ -285,11 +290,13 @@ test('shows routing labels and rules, without credentials and values of header f
   }
 })
 
-/** Returns a function that asks for an action on the service `full`. */
+/** Returns a function that asks for an action on a service. */
 const actionsOf =
-  (browser: DashboardSession) =>
+  (browser: DashboardSession, service = 'full') =>
   async (action: string, fields: unknown = {}) => {
-    const { status, body } = await browser.call(`/api/services/full/${action}`, { body: fields })
+    const { status, body } = await browser.call(`/api/services/${service}/${action}`, {
+      body: fields,
+    })
     return { status, ...(JSON.parse(body) as { Plan?: ActionPlan; message?: string }) }
   }
 
@@ -349,6 +356,83 @@ test('a rollback does what its plan says, and nothing once the service has chang
   const changes = specChanges(before, await readSpec())
   assert.deepEqual(changes.map(describeSpecChange), second?.Changes)
   assert.deepEqual(second?.Changes, first?.Changes)
+})
+
+test('a service of a stack rolls back with the plan of `stack rollback`, and only once', async () => {
+  await using stack = await startReleasedStack()
+  await stack.deploy({ db: 'db:1', web: 'web:1' })
+  const web = { image: 'web:2', environment: ['KEY=MARKER'] }
+  await stack.deploy({ db: 'db:1', web, added: 'added:1' })
+  await using browser = await signedIn([stack])
+  const act = actionsOf(browser, 's_db')
+
+  const { Plan: first } = await act('rollback')
+  const printed = await stack.ok('stack rollback --dry-run s')
+  assert.deepEqual([first?.Stack, first?.Changes], ['s', printed.trim().split('\n')])
+  assert.doesNotMatch(JSON.stringify(first), /MARKER/)
+
+  await stack.ok('service update -d --no-resolve-image --env-add A=1 s_db')
+  const { Plan: second } = await act('rollback', { Confirmed: first?.ID })
+  assert.match(second?.Risks.join() ?? '', /of s_db was changed by hand/)
+  assert.equal(stack.images(), 'added:1 db:1 web:2')
+
+  await act('rollback', { Confirmed: second?.ID })
+  assert.equal(stack.images(), 'db:1 web:1')
+  const again = await act('rollback', { Confirmed: second?.ID })
+  assert.match(again.message ?? '', /rolled back already/)
+
+  const { body } = await browser.call('/api/mesh/releases/s')
+  assert.doesNotMatch(body, /MARKER/)
+  assert.deepEqual((JSON.parse(body) as ReleaseRecord[])[1]?.Changes.map(Object.values).sort(), [
+    ['s_added', 'added'],
+    ['s_web', 'changed'],
+  ])
+})
+
+test('the changed data of a paused release is a risk of its rollback', async () => {
+  await using stack = await startReleasedStack()
+  for (const web of ['web:1', 'web:2']) await stack.deploy({ web })
+  pauseNewestRelease(stack.mesh, 's_web', 's_data has changed (schema)')
+  await using browser = await signedIn([stack])
+
+  const { Plan } = await actionsOf(browser, 's_web')('rollback')
+  assert.deepEqual(Plan?.Risks, [
+    's_web did not go back by itself, because s_data has changed (schema)',
+  ])
+})
+
+test('a service whose stack has no earlier release rolls back alone', async () => {
+  await using stack = await startReleasedStack()
+  await stack.deploy({ web: 'web:1' })
+  await stack.ok('service update -d --no-resolve-image --image web:2 s_web')
+  await using browser = await signedIn([stack])
+
+  const { Plan } = await actionsOf(browser, 's_web')('rollback')
+  assert.deepEqual([Plan?.Stack, Plan?.Changes], [undefined, ['~ Image: web:2 → web:1']])
+})
+
+test("a service's rollback offers only the restore point of the version that it returns", async () => {
+  await using api = await startReleasedStack()
+  const { mesh, ok } = api
+  mesh.useDocker()
+  await ok('service create -d --no-resolve-image --name full --mount src=rows,dst=/data app:1')
+  mesh.apply([
+    createVolume('rows', { Name: 'rows', Home: mesh.self, Epoch: 1, Services: ['full'] }),
+  ])
+  await ok('service update -d --no-resolve-image --image app:2 full')
+  const { id } = api.service('full')
+  const begun = restorePointOf(mesh.view().catalog, id) ?? assert.fail('no restore point')
+  const ready = { ...begun, Phase: 'ready', FinishedAtMs: Date.now() } as const
+  mesh.apply([storeRestorePoint(mesh.view().catalog, id, ready) ?? assert.fail()])
+  await using browser = await signedIn([api])
+  const readOffer = async () => (await actionsOf(browser)('rollback')).Plan?.RestorePoint
+
+  assert.match((await readOffer()) ?? '', /service rollback --data full/)
+  // The update has ended once its task has run for a while.
+  const [task] = tasksOfService(mesh.view().catalog, id)
+  mesh.putTask(task?.id ?? '', id, { RunningAt: new Date(0).toISOString() })
+  await ok('service update -d --no-resolve-image --label-add a=b full')
+  assert.equal(await readOffer(), undefined)
 })
 
 test("the plan of a job's rollback says whether the job runs", async () => {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { summarizeService } from '#api/watch/summaries.ts'
+import { doctorContextOf } from '#manager/health/service-rules.ts'
 import { serviceByName } from '#model/service.ts'
 import { startApi } from '#test/support/api-server.ts'
 import { meshctl } from '#test/support/fakes/fake-io.ts'
@@ -34,7 +35,7 @@ test('a service that a rollback has left out says why it is stopped, and nothing
   // The dashboard shows this summary.
   const view = api.mesh.view()
   const stored = view.catalog.get('service', serviceByName(view.catalog, 's_worker')?.id ?? '')
-  const steps = summarizeService(stored ?? assert.fail(), view, 0)
+  const steps = summarizeService(stored ?? assert.fail(), doctorContextOf(view, 0))
   let step = steps.next()
   while (!step.done) step = steps.next()
   assert.deepEqual([step.value.Inactive, step.value.CanRollBack], [why, false])

@@ -4,6 +4,7 @@ import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { describeVolumes } from '#api/volumes/volume-status.ts'
 import { restorePointOf, storeRestorePoint } from '#model/volumes/restore-point.ts'
 import { createVolume } from '#model/volumes/volume.ts'
 import { startReleasedStack } from '#test/support/released-stack.ts'
@@ -122,12 +123,26 @@ test('a rollback makes no restore point, and --data after it returns only the da
 
   const { code, err } = await run('stack rollback -d s')
   assert.deepEqual([code, point()], [0, made])
-  assert.match(err, /leaves the data as it is; `meshctl stack rollback --data s`/)
+  assert.match(err, /leaves the data as it is; `meshctl stack rollback --data --to 1 s`/)
   const history = await ok('stack history --format {{.ID}}:{{.RestorePoint}} s')
   assert.equal(history, '3:no\n2:yes\n1:no\n')
+  const copies = describeVolumes(stack.mesh.view()).flatMap(({ Copies }) => Copies)
+  assert.partialDeepStrictEqual(copies, [{ Kind: 'restore-point', Owner: 's', Release: 2 }])
 
   const plan = await ok('stack rollback --data --dry-run s')
   assert.match(plan, /^return to release 3\nreturn \/srv\/db to the restore point /)
+})
+
+test('after a hot fix that went back, the offer of the data names the same release as the plan', async () => {
+  await using stack = await startWithVolume()
+  const { deployWeb, ok, run } = stack
+  await deployWeb('web:2')
+  await deployWeb('bad:1')
+
+  const { out, err } = await run('stack rollback --dry-run s')
+  assert.match(out, /→ web:1/)
+  const [, command = ''] = /`meshctl (stack rollback --data[^`]+)`/.exec(err) ?? []
+  assert.match(await ok(`${command} --dry-run`), /→ web:1/)
 })
 
 test('--data takes the restore point of the resulting specs, with its secrets', async () => {

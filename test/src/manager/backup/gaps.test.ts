@@ -72,6 +72,16 @@ describe('a writable mount without a backup', () => {
     )
   })
 
+  test("is no volume that another service's labels have backed up", () => {
+    const cluster = started(['data'])
+    cluster.putService('cron', ['data'], { 'mesh.backup': 'none' })
+    cluster.changeVolume('data', { Services: ['cron', 'db'] })
+    assert.deepEqual(excludedMountsOf(cluster.catalog), [])
+
+    cluster.putService('db', ['data'], { 'mesh.backup': 'none' })
+    assert.equal(excludedMountsOf(cluster.catalog).length, 2)
+  })
+
   test('may be a volume that only the image declares', () => {
     const cluster = started(['data'])
     const task = getBody(cluster.catalog, 'task', 'db-1')

@@ -1,14 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { findingsOfReleases } from '#clients/dashboard/ui/logic/finding-links.ts'
 import { backupsCheck } from '#manager/health/backup-rules.ts'
 import { jobsCheck } from '#manager/health/job-rules.ts'
+import { healthOfRelease } from '#manager/health/release-rules.ts'
 import { routesCheck } from '#manager/health/route-rules.ts'
 import { servicesCheck } from '#manager/health/service-rules.ts'
 import { trafficCheck } from '#manager/health/traffic-control-rules.ts'
 import { accessStateOf } from '#model/access/access-state.ts'
 import { listWays } from '#model/access/list-ways.ts'
 import { decidingUsers } from '#model/backup/planning/coverage.ts'
+import { releasesOf } from '#model/releases/release.ts'
 import { usesByName } from '#model/volumes/users.ts'
 import { diagnose, examinationOf } from '#test/support/fakes/examination.ts'
 import { FakeCluster } from '#test/support/fakes/fake-cluster.ts'
@@ -19,7 +20,8 @@ const checks = [servicesCheck, routesCheck, jobsCheck, trafficCheck, backupsChec
 
 const reportOf = ({ view, nowMs }: FakeCluster) => diagnose(checks, examinationOf({ view, nowMs }))
 
-const aboutReleases = (cluster: FakeCluster) => findingsOfReleases(reportOf(cluster).Findings)
+const aboutReleases = (cluster: FakeCluster) =>
+  reportOf(cluster).Findings.filter(({ Topic }) => Topic === 'release/shop')
 
 function newCluster(): FakeCluster {
   const cluster = new FakeCluster()
@@ -38,7 +40,7 @@ test('a paused release is an error with the command for the code, and then that 
   assert.equal(shop.newest.State, 'paused')
 
   const [finding, ...others] = aboutReleases(shop)
-  assert.deepEqual([finding?.Severity, finding?.stack, others], ['error', 'shop', []])
+  assert.deepEqual([finding?.Severity, others], ['error', []])
   assert.match(
     finding?.Problem ?? '',
     /^release 2 of stack shop is paused: web has failed; web did not go back, because /,
@@ -47,6 +49,10 @@ test('a paused release is an error with the command for the code, and then that 
     'meshctl stack rollback --to 1 shop',
     'meshctl stack rollback --data --to 1 shop',
   ])
+
+  const { Problem, Remedy } = finding ?? {}
+  const health = healthOfRelease(shop.catalog, shop.newest)
+  assert.deepEqual(health, { Level: 'error', Text: 'paused', Problem, Remedy })
 })
 
 test('a failed release is a finding with its cause, until a later one begins', () => {
@@ -58,6 +64,10 @@ test('a failed release is a finding with its cause, until a later one begins', (
 
   submitStack(cluster, 'shop', { web: 'v2' })
   assert.deepEqual(aboutReleases(cluster), [])
+  const levels = releasesOf(cluster.catalog, 'shop').map(
+    (it) => healthOfRelease(cluster.catalog, it).Level,
+  )
+  assert.deepEqual(levels, ['changing', 'idle'])
 })
 
 test('a release that went back is only a note, and its inactive service has no finding and no way', () => {

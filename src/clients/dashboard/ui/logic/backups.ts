@@ -2,33 +2,16 @@
 import { isShrunken } from '#model/backup/repository.ts'
 import type { NodeSummary } from '#model/cluster/watch.ts'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
-import type {
-  ApiBackupTarget,
-  BackupReport,
-  BackupStatus,
-  SkippedMount,
-} from '#model/responses/backups.ts'
+import type { ApiBackupTarget, JudgedBackup, SkippedMount } from '#model/responses/backups.ts'
 import type { CopyKind, VolumeCopy } from '#model/volumes/copies.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
-import type { HealthLabel, Tone } from './health.ts'
+import { bySeverity, isProblem, labelOf, type HealthLabel } from './health.ts'
 
 /** What the API says about all backups. */
 export interface BackupFacts {
-  readonly reports: readonly BackupReport[]
+  readonly reports: readonly JudgedBackup[]
   readonly gaps: readonly SkippedMount[]
   readonly targets: readonly ApiBackupTarget[]
-}
-
-const tones: Readonly<Record<BackupStatus, Tone>> = {
-  ok: 'good',
-  pending: 'idle',
-  off: 'idle',
-  removed: 'idle',
-  failed: 'bad',
-  empty: 'bad',
-  shrunken: 'bad',
-  overdue: 'bad',
-  unrestorable: 'bad',
 }
 
 /** Lists the paths in a folder or volume that a label keeps out of its backups. */
@@ -41,15 +24,24 @@ export const excludedPartsOf = (
   ),
 ]
 
-/** Returns the status of a repository. A good backup says so if it holds less than its volume's files. */
-export function healthOfBackup(report: BackupReport, gaps: readonly SkippedMount[]): HealthLabel {
-  const { Status, Method } = report
-  if (Status === 'ok' && Method === 'dump') return { tone: 'good', text: 'dump ok' }
-  if (Status === 'ok' && excludedPartsOf(report.Volume?.Name, gaps).length > 0) {
-    return { tone: 'idle', text: 'partial' }
-  }
-  return { tone: tones[Status], text: Status }
+/** Returns the state of a repository. A good backup says so if it holds less than its volume's files. */
+export function labelOfBackup(
+  { Health, Method, Volume }: JudgedBackup,
+  gaps: readonly SkippedMount[],
+): HealthLabel {
+  const isPartial = Method !== 'dump' && excludedPartsOf(Volume?.Name, gaps).length > 0
+  return Health.Level === 'ok' && isPartial ? { tone: 'idle', text: 'partial' } : labelOf(Health)
 }
+
+/** Returns the state of a volume's worst backup, if that has a problem. */
+export const backupProblemOf = (
+  { ID }: VolumeReport,
+  reports: readonly JudgedBackup[],
+): HealthLabel | undefined =>
+  reports
+    .flatMap(({ Volume, Health }) => (Volume?.ID === ID ? labelOf(Health) : []))
+    .filter(isProblem)
+    .sort(bySeverity)[0]
 
 /** Returns why a target cannot be used: the state of its node, or else the doctor's finding. */
 export function problemOfTarget(

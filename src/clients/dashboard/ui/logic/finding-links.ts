@@ -16,15 +16,6 @@ const sectionByCheck: Readonly<Record<string, PageLocation['section']>> = {
   volumes: 'volumes',
 }
 
-/** Selects the findings about releases, each with the name of its stack. */
-export const findingsOfReleases = (
-  findings: readonly ReportedFinding[],
-): (ReportedFinding & { readonly stack: string })[] =>
-  findings.flatMap((finding) => {
-    const [kind, stack = ''] = finding.Topic?.split('/') ?? []
-    return kind === 'release' ? { ...finding, stack } : []
-  })
-
 type NamedObjects = readonly { readonly ID: string; readonly Name: string }[]
 
 /** Links the section of a finding's check, the services whose names occur in it, and its nodes. */

@@ -57,6 +57,10 @@ export function formatRelative(atMs: number, nowMs: number): string {
   return atMs < nowMs ? `${text} ago` : `in ${text}`
 }
 
+/** Formats a time at which something should begin: `in 60 days`, or `due now` once it is near or has passed. */
+export const formatDue = (atMs: number, nowMs: number): string =>
+  atMs - nowMs < 60_000 ? 'due now' : formatRelative(atMs, nowMs)
+
 function formatMinutes(minutes: number): string {
   if (minutes < 120) return countOf(minutes, 'minute')
   if (minutes < 48 * 60) return countOf(Math.floor(minutes / 60), 'hour')

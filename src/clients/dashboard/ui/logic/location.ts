@@ -28,6 +28,8 @@ export interface PageLocation {
   readonly section: (typeof sections)[number]['name']
   /** The object of the section whose page it is, such as a service. */
   readonly name?: string
+  /** The stack whose page it is. */
+  readonly stack?: string
   readonly tab?: ServiceTab
   /** The id of the task whose log a service's page shows first. */
   readonly task?: string
@@ -46,6 +48,7 @@ export function parseLocation(hash: string): PageLocation {
   const tab = serviceTabs.find(({ name }) => name === third)?.name
   const task = new URLSearchParams(query).get('task')
   try {
+    if (first === 'stacks') return { section: 'services', stack: decodeURIComponent(second) }
     return { section, name: decodeURIComponent(second), ...(tab && { tab }), ...(task && { task }) }
   } catch {
     return { section }
@@ -61,6 +64,9 @@ export const mapHref = (name: string): string => `#/map/${encodeURIComponent(nam
 /** Returns the address of a service's page. */
 export const serviceHref = (name: string, tab: ServiceTab = 'overview'): string =>
   `#/services/${encodeURIComponent(name)}${tab === 'overview' ? '' : `/${tab}`}`
+
+/** Returns the address of a stack's page. */
+export const stackHref = (name: string): string => `#/stacks/${encodeURIComponent(name)}`
 
 /** Returns the address of a task's log. The task may have been removed. */
 export const taskLogHref = (service: string, task: string): string =>

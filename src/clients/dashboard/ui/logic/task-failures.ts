@@ -1,65 +1,36 @@
-// Why the tasks of a service do not stay running.
+// Words the errors of a service's tasks.
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
+import { hasEnded, isWanted } from './health.ts'
 
-/** A slot whose tasks end by themselves. */
-export interface FailingSlot {
-  /** The slot's latest task that ended by itself, or its newest task if the history has none. */
-  readonly failed: TaskSummary
-  /** The task that replaces `failed`, unless the orchestrator has given up. */
-  readonly current: TaskSummary | undefined
-}
-
-/**
- * Whether a task has ended by itself. An exit with 0 counts, because a service's task is restarted
- * then too.
- */
-const hasExited = ({ State }: TaskSummary): boolean =>
-  State === 'failed' || State === 'rejected' || State === 'complete'
-
-/**
- * Lists the slots whose last task failed and has no running successor, and those that the doctor
- * calls failing. Jobs report their failures themselves.
- */
-export function failingSlots(
-  service: ServiceSummary,
+/** Groups the tasks that the API calls crashed by their error, the latest first. */
+export function groupCrashes(
+  { CrashedTasks = [] }: ServiceSummary,
   tasks: readonly TaskSummary[],
-): FailingSlot[] {
-  if (service.IsStopped || service.Mode.endsWith('-job')) return []
-  if (!tasks.some(hasExited) && !service.FailingTasks) return []
-
-  const isDegraded = service.RunningTasks < service.DesiredTasks
-  const slots = Map.groupBy(tasks, ({ Slot, NodeID }) => Slot ?? NodeID)
-  return [...slots.values()].flatMap((slot) => {
-    const [newest, ...earlier] = slot.toSorted((a, b) => b.CreatedAtMs - a.CreatedAtMs)
-    if (newest === undefined) return []
-    if (hasExited(newest)) return isDegraded ? { failed: newest, current: undefined } : []
-
-    if (newest.DesiredState === 'shutdown' || newest.DesiredState === 'remove') return []
-    const failed = earlier.slice(0, 1).find(hasExited)
-    if (service.FailingTasks?.includes(newest.ID)) {
-      return { failed: failed ?? newest, current: newest }
-    }
-    return failed && newest.State !== 'running' ? { failed, current: newest } : []
-  })
-}
-
-/** Groups failing slots by their error, the latest failure first. */
-export function groupByCause(slots: readonly FailingSlot[]): [string, TaskSummary[]][] {
-  const failed = slots.map((slot) => slot.failed).sort((a, b) => b.UpdatedAtMs - a.UpdatedAtMs)
+): [string, TaskSummary[]][] {
+  const ids = new Set(CrashedTasks)
+  const crashed = tasks
+    .filter(({ ID }) => ids.has(ID))
+    .sort((a, b) => b.UpdatedAtMs - a.UpdatedAtMs)
   return [
     ...Map.groupBy(
-      failed,
+      crashed,
       ({ Err, ExitCode }) =>
         Err ?? (ExitCode === undefined ? 'its tasks keep exiting' : `exited with code ${ExitCode}`),
     ),
   ]
 }
 
-/** Counts a service's running tasks, and adds the latest error of those that fail. */
-export function describeReplicas(service: ServiceSummary, tasks: readonly TaskSummary[]): string {
-  const { RunningTasks, DesiredTasks } = service
-  const count = `${RunningTasks}/${DesiredTasks} running`
-  const cause = groupByCause(failingSlots(service, tasks))[0]?.[0]
-  if (cause === undefined) return count
-  return `${count}${RunningTasks < DesiredTasks ? '' : ', but keeps crashing'}: ${cause}`
+/** Says what is behind the state of a service. A task's own error comes first, because a finding shortens it. */
+export function describeTrouble(service: ServiceSummary, tasks: readonly TaskSummary[]): string {
+  const { Health, Job, ConfirmedTasks, DesiredTasks, FailingTasks } = service
+  if (Job !== undefined) return Health.Problem ?? ''
+
+  const count = `${ConfirmedTasks}/${DesiredTasks} running`
+  const isShort = ConfirmedTasks < DesiredTasks
+  const crash = groupCrashes(service, tasks)[0]?.[0]
+  if (crash !== undefined && isShort) return `${count}: ${crash}`
+  if (crash !== undefined && FailingTasks) return `${count}, but keeps crashing: ${crash}`
+  const error = tasks.find((it) => isWanted(it) && !hasEnded(it) && it.Err)?.Err
+  const cause = error ?? Health.Problem
+  return cause === undefined ? count : `${count}: ${cause}`
 }

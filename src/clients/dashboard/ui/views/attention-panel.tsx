@@ -1,15 +1,15 @@
-// The part of the first page that names the releases, routes, services and calls with a problem.
+// The part of the first page that names the routes, services and calls with a problem.
 import type { JSX } from 'preact'
 import { useEffect } from 'preact/hooks'
+import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
 import { doctorReport, runDoctor } from '../doctor-report.ts'
-import { findingsOfReleases } from '../logic/finding-links.ts'
-import { bySeverity, isProblem } from '../logic/health.ts'
+import { bySeverity, isProblem, labelOf } from '../logic/health.ts'
 import { mapHref, routeHref, serviceHref } from '../logic/location.ts'
 import { currentCalls } from '../logic/map/graph.ts'
-import { describeReplicas } from '../logic/task-failures.ts'
+import { describeTrouble } from '../logic/task-failures.ts'
 import { usePolled } from '../polling.ts'
-import { currentHealthOf, services, tasksByServiceId } from '../store.ts'
+import { currentHealthOf, services, servicesById, tasksByServiceId } from '../store.ts'
 import { Health, Panel, Table, WithCode } from './elements.tsx'
 import { causeOfState, currentRowsOf, RouterOwner, siteOf } from './routes/route-table.tsx'
 import type { PolledRouting } from './service-table.tsx'
@@ -32,7 +32,7 @@ function useDeadSites(isEdgeOff: boolean): ReportedFinding | undefined {
   return isEdgeOff ? finding : undefined
 }
 
-/** Lists the stuck releases, the amber and red routes and services, and the refused calls, the worst first. Without any, it is absent. */
+/** Lists the amber and red routes and services, and the refused calls, the worst first. Without any, it is absent. */
 export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Element | null {
   const deadSites = useDeadSites(routing.edge?.Enabled === false)
   const edge = (deadSites ? [deadSites] : []).map(({ Problem, Remedy }) => ({
@@ -44,19 +44,6 @@ export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Ele
       </>
     ),
     health: { tone: 'bad', text: 'Off' } as const,
-    cause: <WithCode text={Remedy} />,
-  }))
-
-  const stuck = findingsOfReleases(doctorReport.value.data?.Findings ?? [])
-  const releases = stuck.map(({ stack, Severity, Problem, Remedy }) => ({
-    key: `release/${stack}`,
-    link: (
-      <>
-        <a href="#/doctor">Stack {stack}</a>
-        <div class="note">{Problem}</div>
-      </>
-    ),
-    health: { tone: Severity === 'error' ? 'bad' : 'warn', text: 'Needs a decision' } as const,
     cause: <WithCode text={Remedy} />,
   }))
 
@@ -84,7 +71,12 @@ export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Ele
       </>
     ),
     health: row.health,
-    cause: causeOfState(row),
+    cause: (
+      <>
+        {causeOfState(row)}
+        <OwnerTrouble id={row.router.ServiceID} />
+      </>
+    ),
   }))
 
   // A service needs no row of its own if one of its routes is as bad.
@@ -94,16 +86,11 @@ export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Ele
     const health = currentHealthOf(service)
     const isListed = routesByOwner.get(ID)?.some((route) => bySeverity(route.health, health) <= 0)
     if (!isProblem(health) || isListed) return []
-    const text = describeReplicas(service, tasksByServiceId.value.get(ID) ?? [])
-    const cause = service.Job ? null : (
-      <span class="clamped" title={text}>
-        <WithCode text={text} />
-      </span>
-    )
-    return { key: ID, link: <a href={serviceHref(Name)}>{Name}</a>, health, cause }
+    const link = <a href={serviceHref(Name)}>{Name}</a>
+    return { key: ID, link, health, cause: <Trouble service={service} /> }
   })
 
-  const rows = [...edge, ...releases, ...routes, ...unhealthy, ...refusals].sort((a, b) =>
+  const rows = [...edge, ...routes, ...unhealthy, ...refusals].sort((a, b) =>
     bySeverity(a.health, b.health),
   )
   if (rows.length === 0) return null
@@ -118,9 +105,24 @@ export function AttentionPanel({ routing }: { routing: PolledRouting }): JSX.Ele
         columns={[
           { title: 'Route, service or call', class: 'wrap', cell: ({ link }) => link },
           { title: 'State', cell: ({ health }) => <Health of={health} /> },
-          { title: 'Details', class: 'wrap wide', cell: ({ cause }) => cause },
+          { title: 'Details', class: 'wrap prose', cell: ({ cause }) => cause },
         ]}
       />
     </Panel>
   )
+}
+
+function Trouble({ service }: { service: ServiceSummary }): JSX.Element {
+  const text = describeTrouble(service, tasksByServiceId.value.get(service.ID) ?? [])
+  return (
+    <span class="clamped" title={text}>
+      <WithCode text={text} />
+    </span>
+  )
+}
+
+/** The trouble of the service that declares a route, if it has any. */
+function OwnerTrouble({ id }: { id: string }): JSX.Element | null {
+  const service = servicesById.value.get(id)
+  return service && isProblem(labelOf(service.Health)) ? <Trouble service={service} /> : null
 }

@@ -1,20 +1,23 @@
 // The backups of volumes and of the cluster's state.
 import type { JSX } from 'preact'
 import { formatCause } from '#mesh/base/mesh-error.ts'
-import type { ApiBackupTarget, BackupReport, SkippedMount } from '#model/responses/backups.ts'
+import type { ApiHealth } from '#model/health.ts'
+import type { ApiBackupTarget, JudgedBackup, SkippedMount } from '#model/responses/backups.ts'
 import { readBackupProblem } from '#model/backup/backup-problem.ts'
 import {
   excludedPartsOf,
-  healthOfBackup,
+  labelOfBackup,
   problemOfTarget,
   type BackupFacts,
 } from '../logic/backups.ts'
 import { formatSize } from '../logic/format.ts'
+import { bySeverity, labelOf } from '../logic/health.ts'
 import { call } from '../api.ts'
 import { doctorReport } from '../doctor-report.ts'
 import { usePolled, useRepeated, type Polled } from '../polling.ts'
 import { nodesById } from '../store.ts'
 import {
+  DueTime,
   Empty,
   Health,
   Loaded,
@@ -30,7 +33,7 @@ import {
 const maxNotices = 3
 
 const useBackups = () => usePolled(5000, 'GET /mesh/backups')
-const subjectOf = ({ Volume }: BackupReport): string => Volume?.Name ?? "the cluster's state"
+const subjectOf = ({ Volume }: JudgedBackup): string => Volume?.Name ?? "the cluster's state"
 
 /** A notice for each backup that needs the operator. */
 export function BackupNotices(): JSX.Element {
@@ -50,8 +53,6 @@ export function BackupNotices(): JSX.Element {
     </>
   )
 }
-
-const rank = ({ Problem }: BackupReport): number => Number(Problem === undefined)
 
 /** Polls the backups, their gaps and the targets in one step, because a backup alone would look complete and safe. */
 export const useBackupFacts = (): Polled<BackupFacts> =>
@@ -84,7 +85,7 @@ export function BackupPanel({ polled }: { polled: Polled<BackupFacts> }): JSX.El
               label="Backups"
               class="paths"
               columns={columnsWith(gaps)}
-              rows={all.toSorted((a, b) => rank(a) - rank(b))}
+              rows={all.toSorted((a, b) => bySeverity(labelOf(a.Health), labelOf(b.Health)))}
               keyOf={keyOf}
             />
           )
@@ -153,19 +154,24 @@ const gapColumns: TableColumn<SkippedMount>[] = [
   },
 ]
 
-const keyOf = ({ Target, Name }: BackupReport): string => `${Target}/${Name}`
+const keyOf = ({ Target, Name }: JudgedBackup): string => `${Target}/${Name}`
 
-const timeOf = (atMs: number | undefined, absent = 'never'): JSX.Element =>
-  atMs === undefined ? <span class="note">{absent}</span> : <RelativeTime atMs={atMs} />
+const timeOf = (atMs: number | undefined): JSX.Element =>
+  atMs === undefined ? <span class="note">never</span> : <RelativeTime atMs={atMs} />
 
-function BackupState({ report, gaps }: { report: BackupReport; gaps: readonly SkippedMount[] }) {
+const withRemedy = ({ Problem, Remedy }: ApiHealth): string =>
+  [Problem, Remedy].filter(Boolean).join('; ')
+
+function BackupState({ report, gaps }: { report: JudgedBackup; gaps: readonly SkippedMount[] }) {
   const parts = excludedPartsOf(report.Volume?.Name, gaps)
   const note =
-    formatCause(readBackupProblem(report)) || (parts.length > 0 && `without ${parts.join(', ')}`)
-  return <Health of={healthOfBackup(report, gaps)} note={note && <WithCode text={note} />} />
+    formatCause(readBackupProblem(report)) ||
+    withRemedy(report.Health) ||
+    (parts.length > 0 && `without ${parts.join(', ')}`)
+  return <Health of={labelOfBackup(report, gaps)} note={note && <WithCode text={note} />} />
 }
 
-const columnsWith = (gaps: readonly SkippedMount[]): TableColumn<BackupReport>[] => [
+const columnsWith = (gaps: readonly SkippedMount[]): TableColumn<JudgedBackup>[] => [
   {
     title: 'Of',
     class: 'wrap',
@@ -191,6 +197,9 @@ const columnsWith = (gaps: readonly SkippedMount[]): TableColumn<BackupReport>[]
   {
     title: 'Next',
     class: 'wide',
-    cell: ({ Running, NextAtMs }) => (Running ? 'running' : timeOf(NextAtMs, '–')),
+    cell: ({ Running, NextAtMs }) => {
+      if (Running) return 'running'
+      return NextAtMs === undefined ? '–' : <DueTime atMs={NextAtMs} />
+    },
   },
 ]

@@ -19,6 +19,7 @@ import {
   useRouting,
   type PolledRouting,
 } from './service-table.tsx'
+import { StuckReleases } from './stack-page.tsx'
 
 const maxListedServices = 8
 
@@ -33,6 +34,7 @@ export function ClusterPage(): JSX.Element {
   return (
     <>
       <PageHeader title="Cluster" note={`${parts.join(' · ')} · meshd ${cluster.value?.Version}`} />
+      <StuckReleases />
       <Totals />
       <StatsNotice />
       <BackupNotices />
@@ -61,7 +63,7 @@ function Totals(): JSX.Element {
   const notReady = nodes.value.length - ready
 
   const lasting = services.value.filter((service) => !isJobService(service))
-  const running = lasting.reduce((sum, { RunningTasks }) => sum + RunningTasks, 0)
+  const running = lasting.reduce((sum, { ConfirmedTasks }) => sum + ConfirmedTasks, 0)
   const desired = lasting.reduce((sum, { DesiredTasks }) => sum + DesiredTasks, 0)
   const problems = services.value.map(currentHealthOf).filter(isProblem).sort(bySeverity)
 

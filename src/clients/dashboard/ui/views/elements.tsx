@@ -2,7 +2,7 @@
 import type { ComponentChildren, JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import type { EventEntry } from '../logic/activity.ts'
-import { formatClock, formatNumber, formatRelative } from '../logic/format.ts'
+import { formatClock, formatDue, formatNumber, formatRelative } from '../logic/format.ts'
 import type { HealthLabel, Tone } from '../logic/health.ts'
 import type { EndpointLink } from '../logic/links.ts'
 import { sparklinePoints } from '../logic/traffic.ts'
@@ -114,7 +114,9 @@ export function PageHeader(props: Parent & { title: ComponentChildren; note: Com
 }
 
 /** A titled part of a page. */
-export function Panel(props: Parent & { title: string; aside?: ComponentChildren }): JSX.Element {
+export function Panel(
+  props: Parent & { title: ComponentChildren; aside?: ComponentChildren },
+): JSX.Element {
   return (
     <section class="card panel">
       <div class="panel-header">
@@ -234,6 +236,11 @@ export function Choice(props: {
 /** A time relative to now, with the exact time as its tooltip. */
 export const RelativeTime = ({ atMs }: { atMs: number }): JSX.Element => (
   <span title={new Date(atMs).toLocaleString()}>{formatRelative(atMs, Date.now())}</span>
+)
+
+/** A time at which something should begin, with the exact time as its tooltip. */
+export const DueTime = ({ atMs }: { atMs: number }): JSX.Element => (
+  <span title={new Date(atMs).toLocaleString()}>{formatDue(atMs, Date.now())}</span>
 )
 
 /** Events with their time of day. */

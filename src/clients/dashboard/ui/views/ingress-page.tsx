@@ -1,13 +1,14 @@
 // The ports on each node, floating addresses and certificates.
 import type { JSX } from 'preact'
 import type { ApiIngress, ApiIngressPort } from '#model/responses/extensions.ts'
-import type { CertificateReport } from '#model/certificates/certificate-report.ts'
+import type { JudgedCertificate } from '#model/certificates/certificate-report.ts'
 import { showPortWarnings } from '#model/node-errors.ts'
-import { healthOfCertificate, type HealthLabel } from '../logic/health.ts'
+import { labelOf, type HealthLabel } from '../logic/health.ts'
 import { usePolled } from '../polling.ts'
 import { nodes } from '../store.ts'
 import { AddressPanel } from './address-panel.tsx'
 import {
+  DueTime,
   Empty,
   Health,
   Loaded,
@@ -139,9 +140,28 @@ function portState(port: ApiIngressPort | undefined): HealthLabel & { note: stri
 
 const timeCell = (time?: string) => (time ? <RelativeTime atMs={Date.parse(time)} /> : '–')
 
-const keyOfCertificate = ({ ID, Names }: CertificateReport): string => ID || Names.join()
+const dueCell = (time?: string) => (time ? <DueTime atMs={Date.parse(time)} /> : '–')
 
-function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Element {
+/** The state of a certificate, with the doctor's finding, the last error of its order, and the remedy. */
+function CertificateState({ Health: health, LastError }: JudgedCertificate): JSX.Element {
+  const { Problem = '', Remedy } = health
+  const error = LastError === undefined || Problem.includes(LastError) ? '' : LastError
+  const note = [Problem, error].filter(Boolean).join(': ')
+  return (
+    <>
+      <Health of={labelOf(health)} note={note && <WithCode text={note} />} />
+      {Remedy !== undefined && (
+        <div class="note">
+          Try: <WithCode text={Remedy} />
+        </div>
+      )}
+    </>
+  )
+}
+
+const keyOfCertificate = ({ ID, Names }: JudgedCertificate): string => ID || Names.join()
+
+function Certificates({ rows }: { rows: readonly JudgedCertificate[] }): JSX.Element {
   if (rows.length === 0) {
     return (
       <Empty title="No certificates">
@@ -149,7 +169,7 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
       </Empty>
     )
   }
-  const columns: TableColumn<CertificateReport>[] = [
+  const columns: TableColumn<JudgedCertificate>[] = [
     {
       title: 'Names',
       class: 'wrap',
@@ -158,15 +178,10 @@ function Certificates({ rows }: { rows: readonly CertificateReport[] }): JSX.Ele
     {
       title: 'State',
       class: 'wrap prose',
-      cell: (it) => (
-        <Health
-          of={healthOfCertificate(it, Date.now())}
-          note={it.LastError && <WithCode text={it.LastError} />}
-        />
-      ),
+      cell: (it) => <CertificateState {...it} />,
     },
     { title: 'Expires', cell: ({ NotAfter }) => timeCell(NotAfter) },
-    { title: 'Renews', cell: ({ RenewAt, NextAttemptAt }) => timeCell(NextAttemptAt ?? RenewAt) },
+    { title: 'Renews', cell: ({ RenewAt, NextAttemptAt }) => dueCell(NextAttemptAt ?? RenewAt) },
     { title: 'Source', class: 'wide', cell: ({ Source }) => Source },
     { title: 'Issuer', class: 'wrap wide', cell: ({ Issuer }) => Issuer ?? '–' },
   ]

@@ -6,7 +6,6 @@ import type { NodeSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { countOf, formatNumber, formatPercent, formatSize } from '../logic/format.ts'
 import { healthOfNode, healthOfTask } from '../logic/health.ts'
 import { nodeHref, serviceHref } from '../logic/location.ts'
-import { failingSlots } from '../logic/task-failures.ts'
 import { MoveTracker, placeTiles, unscheduled } from '../logic/tiles.ts'
 import {
   colors,
@@ -44,12 +43,9 @@ const tiles = computed(() =>
  * The ids of the tasks that replace a failed task and have not recovered. They are joined by
  * commas, so that equal lists compare equal.
  */
-const failingTasks = computed(() => {
-  const slots = services.value.flatMap((service) =>
-    failingSlots(service, tasksByServiceId.value.get(service.ID) ?? []),
-  )
-  return slots.flatMap(({ current }) => current?.ID ?? []).join()
-})
+const failingTasks = computed(() =>
+  services.value.flatMap(({ FailingTasks = [] }) => FailingTasks).join(),
+)
 
 /** A card for each node, and a card for the tasks that wait for a node. */
 export function NodeGrid(): JSX.Element {

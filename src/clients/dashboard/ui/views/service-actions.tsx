@@ -87,7 +87,7 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
         Confirmed: plan?.ID,
         ...(name === 'scale' && { Replicas: Number(replicas) }),
       }
-      const result = await postAction(service.ID, name, fields)
+      const result = await postAction(service.ID, name, fields, name === 'rollback' && !plan)
       if ('Plan' in result) setOutcome({ plan: result.Plan, isReplanned: plan !== undefined })
       else if (result.Warnings?.length) setOutcome({ warnings: result.Warnings })
       else close()
@@ -137,13 +137,13 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
     >
       <form onSubmit={onSubmit}>
         <h2 id="action-title">
-          {title} {service.Name}
+          {title} {plan?.Stack === undefined ? service.Name : `stack ${plan.Stack}`}
         </h2>
         <p>
           Cluster: <b>{clusterName.value}</b>
         </p>
         <p class="note">
-          {describeAction(name, service, replicas)}{' '}
+          {name === 'rollback' ? describeRollback(plan) : describeAction(name, service, replicas)}{' '}
           {name === 'rollback' && service.IsStopped && 'The service stays stopped.'}
           {name === 'start' && service.Job && 'A job without a schedule runs at once.'}
         </p>
@@ -196,6 +196,14 @@ function ActionDialog(props: { name: ActionName; service: ServiceSummary; onClos
       </form>
     </dialog>
   )
+}
+
+/** Says what a rollback undoes. Only its plan tells whether that is a release or one service's update. */
+function describeRollback(plan: ActionPlan | undefined): string {
+  if (plan === undefined) return ''
+  return plan.Stack === undefined
+    ? actions.rollback.text
+    : 'This undoes the last release of the whole stack, and leaves its data as it is.'
 }
 
 /** Says what an action does to this service. `replicas` is the text in the field of Scale. */

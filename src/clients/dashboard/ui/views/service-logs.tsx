@@ -9,7 +9,7 @@ import { readStream } from '../api.ts'
 import { downloadLog, isChosenLine, isLogEmpty, logTarget, type ChosenLog } from '../log-source.ts'
 import { parseLogFrame, type ShownLogLine } from '../logic/activity.ts'
 import { formatClock } from '../logic/format.ts'
-import { healthOfTask } from '../logic/health.ts'
+import { hasEnded, healthOfTask } from '../logic/health.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { repeatWhileVisible, type Polled } from '../polling.ts'
 import { nodesById, page, tasksById } from '../store.ts'
@@ -60,6 +60,10 @@ export function ServiceLogs({ service, tasks }: ServiceTasksProps): JSX.Element 
   const chosen: ChosenLog = {
     path: task === undefined ? `/services/${service.ID}` : `/tasks/${task.ID}`,
     removedTask,
+    hasEnded: () => {
+      const known = tasksById.peek().get(task?.ID ?? '')
+      return known !== undefined && hasEnded(known)
+    },
     maxAgeMs: maxAgesMs.get(period) ?? null,
     sourceOf: ({ taskId }) => nameOfSource(service, taskId),
   }
@@ -170,7 +174,7 @@ function useDownload() {
   return { isRunning, error, start }
 }
 
-/** Follows a log. After a reconnect, the new stream's tail replaces the lines. */
+/** Follows a log. After a reconnect, the new stream's tail replaces the lines. That of an ended task is read once. */
 function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]> {
   const [log, setLog] = useState<Polled<readonly NumberedLine[]>>({})
   useEffect(() => {
@@ -186,7 +190,10 @@ function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]
 
     const onError = (error: string): void => setLog(({ data }) => ({ data, error }))
 
-    const run = (signal: AbortSignal): Promise<void> => {
+    let isComplete = false
+    const run = async (signal: AbortSignal): Promise<void> => {
+      if (isComplete) return
+      const isLast = chosen.hasEnded()
       const decoder = new LogFrameDecoder()
       const received: NumberedLine[] = []
       const onChunk = (chunk: Uint8Array): void => {
@@ -208,7 +215,8 @@ function useLog(chosen: ChosenLog, tail: number): Polled<readonly NumberedLine[]
           (cause: unknown) => signal.aborted || onError(errorMessage(cause)),
         )
       const reader = { hasHeartbeat: false, onOpen, onChunk }
-      return readStream(logTarget(chosen, { follow: '1', tail: String(tail) }), signal, reader)
+      await readStream(logTarget(chosen, { follow: '1', tail: String(tail) }), signal, reader)
+      isComplete = isLast
     }
 
     const stop = repeatWhileVisible({ delayMs: 5000, run, onError })

@@ -10,22 +10,24 @@ import {
   formatSize,
   formatThroughput,
 } from '../logic/format.ts'
-import { hasRollout, isOverdue, isWanted } from '../logic/health.ts'
-import { serviceHref } from '../logic/location.ts'
+import { hasRollout, isWanted, labelOf } from '../logic/health.ts'
+import { serviceHref, stackHref } from '../logic/location.ts'
 import { usePolled } from '../polling.ts'
 import { statsByServiceId } from '../store.ts'
 import { Bar, Figure, Notice, WithCode } from './elements.tsx'
 import { RefusedCalls } from './service-access.tsx'
 import { ServiceLogs } from './service-logs.tsx'
 import {
+  FailedTaskLink,
   OutlierNotices,
   PortProblems,
   WhyFailing,
   WhyRolledBack,
   WhyStuck,
 } from './service-problems.tsx'
-import { ErrorRate, StatsNotice } from './service-table.tsx'
+import { ErrorRate, StatsNotice, WithServices } from './service-table.tsx'
 import type { ServiceTasksProps } from './service-tasks.tsx'
+import { StuckReleases } from './stack-page.tsx'
 
 /** What each tab of a service's page gets. `routers` are those of the whole cluster. */
 export interface ServiceTabProps extends ServiceTasksProps {
@@ -42,7 +44,14 @@ export const ServiceOverview = (props: ServiceTabProps): JSX.Element => (
 )
 
 function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
+  const health = labelOf(service.Health)
   const pending = tasks.filter((task) => task.State === 'pending' && isWanted(task))
+  // The notices about crashes, waits and updates say more than the finding does.
+  const hasOwnNotice =
+    service.Job === undefined &&
+    (service.CrashedTasks !== undefined ||
+      pending.length > 0 ||
+      (service.UpdateStatus?.State ?? 'completed') !== 'completed')
   const problems = routers
     .filter(({ ServiceID }) => ServiceID === service.ID)
     .flatMap(({ Problems }) => Problems)
@@ -50,9 +59,11 @@ function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
 
   return (
     <>
+      {service.Stack !== undefined && <StuckReleases stack={service.Stack} />}
       {service.Inactive !== undefined && (
         <Notice tone="idle" title={`Stopped, because ${service.Inactive}.`}>
-          It has no route and no published port. It starts when a release of its stack names it.
+          It has no route and no published port. It starts when{' '}
+          <a href={stackHref(service.Stack ?? '')}>a release of its stack</a> names it.
         </Notice>
       )}
       <WhyFailing service={service} tasks={tasks} />
@@ -63,27 +74,14 @@ function Notices({ service, tasks, routers }: ServiceTabProps): JSX.Element {
         <Rollout service={service} />
       )}
       {service.Traffic?.CanaryPercent !== undefined && (
-        <Notice
-          tone={service.Traffic.IsCanaryHeld ? 'warn' : 'busy'}
-          title="An update is on trial."
-        >
+        <Notice tone={health.tone} title="An update is on trial.">
           <a href={serviceHref(service.Name, 'traffic')}>Compare the canary with the old version</a>
           .
         </Notice>
       )}
-      {service.Job?.Failed !== undefined && (
-        <Notice tone="bad" title="The job fails.">
-          It {service.Job.Failed}
-        </Notice>
-      )}
-      {isOverdue(service, Date.now()) && (
-        <Notice tone="bad" title="The job is overdue.">
-          Check the leader and the clocks with <code>meshctl doctor</code>.
-        </Notice>
-      )}
-      {service.Job?.Skipped !== undefined && (
-        <Notice tone="warn" title="The job skips runs.">
-          It {service.Job.Skipped}.
+      {service.Health.Remedy !== undefined && !hasOwnNotice && (
+        <Notice tone={health.tone} title={`${health.text}:`}>
+          {service.Health.Problem}. Try: <WithCode text={service.Health.Remedy} />
         </Notice>
       )}
       {pending.length > 0 && <WhyPending service={service} pending={pending} />}
@@ -141,7 +139,12 @@ function Rollout({ service }: { service: ServiceSummary }): JSX.Element {
   const tone = isPaused ? 'warn' : 'busy'
   return (
     <Notice tone={tone} title={`${kind} ${isPaused ? 'paused' : 'in progress'}.`}>
-      {done} of {countOf(desired, 'task')} up to date. {isPaused && UpdateStatus?.Message}
+      {done} of {countOf(desired, 'task')} up to date.{' '}
+      {isPaused && (
+        <>
+          <WithServices text={UpdateStatus?.Message ?? ''} />. <FailedTaskLink service={service} />
+        </>
+      )}
       <Bar share={done / desired} tone={tone} />
     </Notice>
   )

@@ -3,11 +3,12 @@ import type { JSX } from 'preact'
 import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import { parseEventEntries } from '../logic/activity.ts'
 import { isJobService } from '../logic/health.ts'
-import { serviceHref, serviceTabs, type ServiceTab } from '../logic/location.ts'
+import { serviceHref, serviceTabs, stackHref, type ServiceTab } from '../logic/location.ts'
+import { describeImages } from '../logic/service-images.ts'
 import { getText } from '../api.ts'
 import { usePolled, useRepeated } from '../polling.ts'
 import { colors, currentHealthOf, services, statsByServiceId, tasksByServiceId } from '../store.ts'
-import { Empty, EventList, Health, Loaded, PageHeader, Panel, RelativeTime } from './elements.tsx'
+import { DueTime, Empty, EventList, Health, Loaded, PageHeader, Panel } from './elements.tsx'
 import { currentRowsOf, RouteTable } from './routes/route-table.tsx'
 import { AccessPanel, CallPanels } from './service-access.tsx'
 import { ServiceActions } from './service-actions.tsx'
@@ -19,7 +20,6 @@ import { Endpoints, StatsNotice, useRouting } from './service-table.tsx'
 import { CurrentTasks, TaskHistory } from './service-tasks.tsx'
 import { ControlledTraffic } from './service-traffic.tsx'
 import { UsageCharts } from './usage-charts.tsx'
-import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The page of the service with this name. */
 export function ServicePage({ name, tab }: { name: string; tab: ServiceTab }): JSX.Element {
@@ -58,16 +58,20 @@ function ServiceDetails({
       <span>
         {isJobService(service)
           ? `${service.CompletedTasks ?? 0} completed`
-          : `${service.RunningTasks}/${service.DesiredTasks} running`}
+          : `${service.ConfirmedTasks}/${service.DesiredTasks} running`}
       </span>
       <span>{service.Mode}</span>
       {service.Job?.NextExecution !== undefined && (
         <span>
-          next run <RelativeTime atMs={Date.parse(service.Job.NextExecution)} />
+          next run <DueTime atMs={Date.parse(service.Job.NextExecution)} />
         </span>
       )}
-      {service.Stack !== undefined && <span>stack {service.Stack}</span>}
-      <span title={service.Image}>{abbreviateImage(service.Image)}</span>
+      {service.Stack !== undefined && (
+        <a class="inline-link" href={stackHref(service.Stack)}>
+          stack {service.Stack}
+        </a>
+      )}
+      <span title={service.Image}>{describeImages(service, tasks)}</span>
       <Endpoints service={service} routing={routing} max={12} />
     </div>
   )

@@ -1,16 +1,17 @@
 // The notices with which the page of a broken service opens.
 import type { JSX } from 'preact'
 import { isId } from '#mesh/base/ids.ts'
-import type { TaskSummary } from '#model/cluster/watch.ts'
+import type { ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
 import type { ReplicaOutlier } from '#model/stats/stats-api.ts'
 import { showNodeError } from '#model/node-errors.ts'
 import { countOf } from '../logic/format.ts'
 import { hasEnded, isWanted } from '../logic/health.ts'
 import { taskLogHref } from '../logic/location.ts'
-import { failingSlots, groupByCause } from '../logic/task-failures.ts'
+import { groupCrashes } from '../logic/task-failures.ts'
 import { usePolled } from '../polling.ts'
 import { nameOfNode, nodesById } from '../store.ts'
 import { Notice, RelativeTime, WithCode } from './elements.tsx'
+import { WithServices } from './service-table.tsx'
 import type { ServiceTasksProps } from './service-tasks.tsx'
 
 const maxListed = 5
@@ -24,31 +25,43 @@ function listNames(all: readonly string[]): string {
 const nodesOf = (tasks: readonly TaskSummary[]): string =>
   listNames(tasks.map(({ NodeID = '' }) => nameOfNode(NodeID)))
 
-/** A notice with the errors of the service's failing tasks, grouped by cause. */
+/** A notice with the errors of the service's crashed tasks, grouped by cause. */
 export function WhyFailing({ service, tasks }: ServiceTasksProps): JSX.Element | null {
-  const slots = failingSlots(service, tasks)
-  if (slots.length === 0) return null
-  const isRetried = slots.some(({ current }) => current !== undefined)
+  const { FailingTasks = [], CrashedTasks = [], Name } = service
+  const groups = groupCrashes(service, tasks)
+  if (groups.length === 0) return null
+  const isRetried = tasks.some((it) => FailingTasks.includes(it.ID) && !hasEnded(it))
+  const title =
+    FailingTasks.length === 0
+      ? `${countOf(CrashedTasks.length, 'task')} crashed.`
+      : `${countOf(FailingTasks.length, 'task')} ${isRetried ? 'failing' : 'failed'}.`
   return (
-    <Notice
-      tone="bad"
-      title={`${countOf(slots.length, 'task')} ${isRetried ? 'failing' : 'failed'}.`}
-    >
+    <Notice tone={FailingTasks.length === 0 ? 'warn' : 'bad'} title={title}>
       <ul>
-        {groupByCause(slots)
-          .slice(0, maxListed)
-          .map(([cause, failed]) => (
-            <li>
-              <WithCode text={cause} />{' '}
-              <span class="note">
-                on {nodesOf(failed)}, <RelativeTime atMs={failed[0]?.UpdatedAtMs ?? 0} />
-              </span>
-            </li>
-          ))}
+        {groups.slice(0, maxListed).map(([cause, failed]) => (
+          <li>
+            <WithCode text={cause} />{' '}
+            <span class="note">
+              on {nodesOf(failed)}, <RelativeTime atMs={failed[0]?.UpdatedAtMs ?? 0} />
+            </span>{' '}
+            <a href={taskLogHref(Name, failed[0]?.ID ?? '')}>See its log</a>
+          </li>
+        ))}
       </ul>
     </Notice>
   )
 }
+
+/** The link to the log of the task that the message of an update names, if it names one. */
+export function FailedTaskLink({
+  service,
+}: Pick<ServiceTasksProps, 'service'>): JSX.Element | null {
+  const taskId = failedTaskOf(service)
+  return taskId ? <a href={taskLogHref(service.Name, taskId)}>See the log of that task</a> : null
+}
+
+const failedTaskOf = ({ UpdateStatus }: ServiceSummary): string | undefined =>
+  UpdateStatus?.Message.split(/\W+/).find(isId)
 
 /** A notice about the service's last rollback, with the cause if an update has failed. */
 export function WhyRolledBack({ service, tasks }: ServiceTasksProps): JSX.Element | null {
@@ -66,14 +79,14 @@ export function WhyRolledBack({ service, tasks }: ServiceTasksProps): JSX.Elemen
 
   // For a task that has ended by itself, the message has the id, but not the error.
   const { Message } = status
-  const taskId = Message.split(/\W+/).find(isId)
+  const taskId = failedTaskOf(service)
   const error = tasks.find(({ ID }) => ID === taskId)?.Err ?? ''
   return (
     <Notice tone="warn" title="The last update failed, and was rolled back">
       {time}.
       <ul>
         <li>
-          <WithCode text={Message} />
+          <WithServices text={Message} />
         </li>
         {!Message.includes(error) && (
           <li>
@@ -81,7 +94,7 @@ export function WhyRolledBack({ service, tasks }: ServiceTasksProps): JSX.Elemen
           </li>
         )}
       </ul>
-      {taskId && <a href={taskLogHref(service.Name, taskId)}>See the log of that task</a>}
+      <FailedTaskLink service={service} />
     </Notice>
   )
 }
@@ -96,8 +109,8 @@ const causeOf = (task: TaskSummary): string | undefined => {
  * tasks that `WhyFailing` shows.
  */
 export function WhyStuck({ service, tasks }: ServiceTasksProps): JSX.Element | null {
-  const failing = new Set(failingSlots(service, tasks).map(({ current }) => current))
-  const stuck = tasks.filter((task) => causeOf(task) !== undefined && !failing.has(task))
+  const failing = new Set(service.FailingTasks)
+  const stuck = tasks.filter((task) => causeOf(task) !== undefined && !failing.has(task.ID))
   if (stuck.length === 0) return null
   return (
     <Notice tone="warn" title={`${countOf(stuck.length, 'task')} with a problem.`}>

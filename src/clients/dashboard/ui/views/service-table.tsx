@@ -6,6 +6,7 @@ import { formatLatency, formatNumber, formatPercent, formatThroughput } from '..
 import { hasRollout, isJobService } from '../logic/health.ts'
 import { isServed, portLink, routeLink } from '../logic/links.ts'
 import { serviceHref } from '../logic/location.ts'
+import { describeImages } from '../logic/service-images.ts'
 import { usePolled, type Polled } from '../polling.ts'
 import {
   colors,
@@ -13,6 +14,7 @@ import {
   currentHealthOf,
   nodes,
   nodesById,
+  servicesByName,
   stats,
   statsByServiceId,
   statsError,
@@ -20,7 +22,6 @@ import {
 } from '../store.ts'
 import { Bar, Breakable, Empty, Endpoint, Health, Notice, Sparkline, Table } from './elements.tsx'
 import type { TableColumn } from './elements.tsx'
-import { abbreviateImage } from '#model/formats/image-reference.ts'
 
 /** The edge's routers and settings, from which links are built. */
 export interface PolledRouting {
@@ -47,14 +48,16 @@ export function ServiceTable(props: {
   const columns: TableColumn<ServiceSummary>[] = [
     {
       title: 'Service',
-      cell: ({ ID, Name, Image }) => (
+      cell: (service) => (
         <>
-          <ServiceLink id={ID} name={Name} />{' '}
-          <span class="note wide">{abbreviateImage(Image)}</span>
+          <ServiceLink id={service.ID} name={service.Name} />{' '}
+          <span class="note wide">
+            {describeImages(service, tasksByServiceId.value.get(service.ID) ?? [])}
+          </span>
         </>
       ),
     },
-    { title: 'State', cell: (service) => <Health of={currentHealthOf(service)} /> },
+    { title: 'State', cell: (service) => <ServiceState service={service} /> },
     { title: 'Replicas', cell: (service) => <Replicas service={service} /> },
     {
       title: 'Ports and routes',
@@ -107,13 +110,37 @@ export const ServiceLink = ({ id, name }: { id: string; name: string }): JSX.Ele
   </a>
 )
 
+/** A plain text in which the name of each service leads to its page. */
+export const WithServices = ({ text }: { text: string }): JSX.Element => (
+  <>
+    {text.split(/([\w-]+)/).map((word) =>
+      // Only the name of a stack's service cannot be taken for a word of the sentence.
+      word.includes('_') && servicesByName.value.has(word) ? (
+        <a class="inline-link" href={serviceHref(word)}>
+          {word}
+        </a>
+      ) : (
+        word
+      ),
+    )}
+  </>
+)
+
+/** The state of a service. One that a release has stopped says so. */
+const ServiceState = ({ service }: { service: ServiceSummary }): JSX.Element => (
+  <Health
+    of={currentHealthOf(service)}
+    note={service.Inactive && <span class="reason">{service.Inactive}</span>}
+  />
+)
+
 function Replicas({ service }: { service: ServiceSummary }): JSX.Element {
   if (isJobService(service)) {
     const text = `${formatNumber(service.CompletedTasks ?? 0)} completed`
     return <span class={service.Job?.State === 'failed' ? 'problem' : undefined}>{text}</span>
   }
   const isRollout = hasRollout(service)
-  const count = isRollout ? service.UpToDateTasks : service.RunningTasks
+  const count = isRollout ? service.UpToDateTasks : service.ConfirmedTasks
   return (
     <span class="replicas">
       <Bar share={count / service.DesiredTasks} tone={currentHealthOf(service).tone} />

@@ -12,7 +12,7 @@ import {
 } from '../logic/format.ts'
 import { hasEnded, healthOfTask, isWanted } from '../logic/health.ts'
 import { findSlowReplicas } from '../logic/latency.ts'
-import { nodeHref } from '../logic/location.ts'
+import { nodeHref, taskLogHref } from '../logic/location.ts'
 import { bySlotThenNewest } from '../logic/tiles.ts'
 import { activityOf } from '../logic/traffic.ts'
 import { nameOfNode, nodesById } from '../store.ts'
@@ -51,16 +51,24 @@ const identityColumns = (service: ServiceSummary): TableColumn<TaskSummary>[] =>
   {
     title: 'Task',
     cell: (task) => (
-      <b title={`${task.ID}\n${task.Image}`}>
-        <span class="wide">{service.Name}.</span>
-        {slotOf(task)}
-      </b>
+      <a href={taskLogHref(service.Name, task.ID)} title={`${task.ID}\n${task.Image}`}>
+        <b>
+          <span class="wide">{service.Name}.</span>
+          {slotOf(task)}
+        </b>
+      </a>
     ),
   },
   {
     title: 'Node',
     cell: ({ NodeID }) =>
-      NodeID === undefined ? '–' : <a href={nodeHref(NodeID)}>{nameOfNode(NodeID)}</a>,
+      NodeID === undefined ? (
+        '–'
+      ) : (
+        <a class="node-name" href={nodeHref(NodeID)} title={nameOfNode(NodeID)}>
+          {nameOfNode(NodeID)}
+        </a>
+      ),
   },
   { title: 'State', class: 'wrap', cell: (task) => <TaskState task={task} service={service} /> },
 ]

@@ -2,15 +2,18 @@
 import type { JSX } from 'preact'
 import { toApiFinding } from '#model/diagnosis/report.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
+import type { VolumeCopy } from '#model/volumes/copies.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
-import { newestOtherCopyOf, type BackupFacts } from '../logic/backups.ts'
+import { backupProblemOf, newestOtherCopyOf, type BackupFacts } from '../logic/backups.ts'
 import { countOf, formatSize } from '../logic/format.ts'
 import type { Tone } from '../logic/health.ts'
+import { stackHref } from '../logic/location.ts'
 import { usePolled } from '../polling.ts'
 import { services } from '../store.ts'
 import { BackupPanel, useBackupFacts } from './backup-panel.tsx'
 import {
   Empty,
+  Health,
   Loaded,
   Notice,
   PageHeader,
@@ -95,14 +98,36 @@ function Volumes({
   )
 }
 
-/** The restore points, each of which holds a volume as it was before a deploy. Without any, it is absent. */
+/** Says whose restore point a copy is, or that it holds what a rollback or a restore has replaced. */
+function CopyOrigin({ ID, Kind, Owner, Release }: VolumeCopy): JSX.Element {
+  if (Kind === 'set-aside') {
+    return (
+      <>
+        Data that was set aside <div class="note">{ID}</div>
+      </>
+    )
+  }
+  if (Release === undefined) return <>Before a deploy{Owner && ` of ${Owner}`}</>
+  return (
+    <>
+      Before release {Release} of{' '}
+      <a class="inline-link" href={stackHref(Owner ?? '')}>
+        {Owner}
+      </a>
+    </>
+  )
+}
+
+/** The earlier states of volumes: restore points, and the data that was set aside. Without any, it is absent. */
 function RestorePoints({ volumes }: { volumes: readonly VolumeReport[] }): JSX.Element | null {
   const rows = volumes.flatMap((volume) =>
-    volume.Copies.filter(({ Kind }) => Kind === 'restore-point').map((copy) => ({ volume, copy })),
+    volume.Copies.filter(({ Kind }) => Kind === 'restore-point' || Kind === 'set-aside').map(
+      (copy) => ({ volume, copy }),
+    ),
   )
   if (rows.length === 0) return null
   return (
-    <Panel title="Restore points" aside="The data from before a deploy, on the same disk">
+    <Panel title="Restore points" aside="Earlier data, on the same disk">
       <Table
         label="Restore points"
         class="paths"
@@ -115,11 +140,11 @@ function RestorePoints({ volumes }: { volumes: readonly VolumeReport[] }): JSX.E
             cell: ({ volume }) => <RowName text={volume.Name} />,
           },
           { title: 'Node', cell: ({ copy }) => copy.Unavailable || copy.Place },
-          { title: 'Made', cell: ({ copy }) => ageOf(copy.At) },
+          { title: 'As of', cell: ({ copy }) => ageOf(copy.At) },
           {
-            title: 'Services',
-            class: 'wrap wide',
-            cell: ({ volume }) => volume.Services.join(', '),
+            title: 'What it is',
+            class: 'wrap prose',
+            cell: ({ copy }) => <CopyOrigin {...copy} />,
           },
         ]}
       />
@@ -149,13 +174,28 @@ const nameColumn: VolumeColumn = {
   cell: ({ Name }) => <RowName text={Name} />,
 }
 
-const commonColumns: VolumeColumn[] = [
+/** The state of a volume. It is no better than that of its backups. */
+function VolumeState({
+  volume,
+  backups,
+}: {
+  volume: VolumeReport
+  backups: BackupFacts | undefined
+}): JSX.Element {
+  const { State, Transfer } = volume
+  const problem = backupProblemOf(volume, backups?.reports ?? [])
+  const text = Transfer?.Summary ?? State
+  if (problem === undefined || State === 'waiting') {
+    return <Status tone={tones[State]}>{text}</Status>
+  }
+  return <Health of={{ tone: problem.tone, text }} note={`backup: ${problem.text}`} />
+}
+
+const commonColumnsWith = (backups?: BackupFacts): VolumeColumn[] => [
   {
     title: 'State',
     class: 'wrap',
-    cell: ({ State, Transfer }) => (
-      <Status tone={tones[State]}>{Transfer?.Summary ?? State}</Status>
-    ),
+    cell: (volume) => <VolumeState volume={volume} backups={backups} />,
   },
   { title: 'Size', class: 'number', cell: ({ SizeBytes }) => formatSize(SizeBytes) },
   {
@@ -194,7 +234,7 @@ const keptColumnsWith = (backups: BackupFacts | undefined): VolumeColumn[] => [
     title: 'Home',
     cell: ({ Home, RemovedHome }) => (RemovedHome ? `${RemovedHome} (removed)` : Home || '–'),
   },
-  ...commonColumns,
+  ...commonColumnsWith(backups),
   { title: 'Last backup', class: 'wide', cell: ({ LastBackupAt }) => ageOf(LastBackupAt) },
   { title: 'Last verified', class: 'wide', cell: ({ LastVerifiedAt }) => ageOf(LastVerifiedAt) },
   {
@@ -207,7 +247,7 @@ const keptColumnsWith = (backups: BackupFacts | undefined): VolumeColumn[] => [
 const otherColumns: VolumeColumn[] = [
   nameColumn,
   { title: 'Kind', cell: ({ Kind }) => Kind },
-  ...commonColumns,
+  ...commonColumnsWith(),
   {
     title: 'Nodes',
     class: 'wide wrap',

@@ -1,27 +1,44 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import {
-  healthOfBackup,
+  backupProblemOf,
+  labelOfBackup,
   newestOtherCopyOf,
   problemOfTarget,
 } from '#clients/dashboard/ui/logic/backups.ts'
 import type { NodeSummary } from '#model/cluster/watch.ts'
 import type { ReportedFinding } from '#model/diagnosis/report.ts'
-import type { ApiBackupTarget, BackupReport, SkippedMount } from '#model/responses/backups.ts'
+import type { ApiBackupTarget, JudgedBackup, SkippedMount } from '#model/responses/backups.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 
 test('a backup is plainly ok only if it has all files of its folder', () => {
   const gaps = [{ Mount: '/srv/site/media', IsExcluded: true }] as SkippedMount[]
   const textOf = (Name: string, fields = {}) =>
-    healthOfBackup({ Status: 'ok', Volume: { Name }, ...fields } as BackupReport, gaps).text
+    labelOfBackup(
+      { Health: { Level: 'ok', Text: 'ok' }, Volume: { Name }, ...fields } as JudgedBackup,
+      gaps,
+    ).text
   assert.deepEqual(
     [
       textOf('/srv/site'),
       textOf('/srv/si'),
-      textOf('/srv/site', { Status: 'failed' }),
-      textOf('db', { Method: 'dump' }),
+      textOf('/srv/site', { Health: { Level: 'error', Text: 'failed' } }),
+      textOf('/srv/site', { Method: 'dump' }),
     ],
-    ['partial', 'ok', 'failed', 'dump ok'],
+    ['partial', 'ok', 'failed', 'ok'],
+  )
+})
+
+test('a volume shows the worst problem of its own backups', () => {
+  const reports = [
+    ['a', 'ok'],
+    ['a', 'warning'],
+    ['a', 'error'],
+    ['b', 'ok'],
+  ].map(([ID, Level]) => ({ Volume: { ID }, Health: { Level, Text: Level } })) as JudgedBackup[]
+  assert.deepEqual(
+    ['a', 'b'].map((ID) => backupProblemOf({ ID } as VolumeReport, reports)?.text),
+    ['error', undefined],
   )
 })
 

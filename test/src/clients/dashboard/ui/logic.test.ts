@@ -8,22 +8,20 @@ import {
   WatchDecoder,
 } from '#clients/dashboard/ui/logic/cluster-state.ts'
 import {
+  formatDue,
   formatLatency,
   formatNumber,
   formatPercent,
   formatRelative,
   formatSize,
 } from '#clients/dashboard/ui/logic/format.ts'
-import {
-  healthOfCertificate,
-  healthOfService,
-  withServing,
-} from '#clients/dashboard/ui/logic/health.ts'
+import { withServing } from '#clients/dashboard/ui/logic/health.ts'
 import { listLabelProblems } from '#clients/dashboard/ui/logic/label-problems.ts'
 import { portLink, routeLink } from '#clients/dashboard/ui/logic/links.ts'
-import { parseLocation, serviceHref } from '#clients/dashboard/ui/logic/location.ts'
+import { parseLocation, serviceHref, stackHref } from '#clients/dashboard/ui/logic/location.ts'
 import { membersOfNetwork } from '#clients/dashboard/ui/logic/network-members.ts'
-import { describeReplicas, failingSlots } from '#clients/dashboard/ui/logic/task-failures.ts'
+import { describeImages } from '#clients/dashboard/ui/logic/service-images.ts'
+import { describeTrouble } from '#clients/dashboard/ui/logic/task-failures.ts'
 import { assignColors, MoveTracker, placeTiles } from '#clients/dashboard/ui/logic/tiles.ts'
 import { defaultEdgeSettings } from '#model/edge/settings.ts'
 import type { NetworkSummary, ServiceSummary, TaskSummary } from '#model/cluster/watch.ts'
@@ -36,7 +34,9 @@ const service = (fields: Partial<ServiceSummary> = {}): ServiceSummary => ({
   Image: 'web',
   Mode: 'replicated',
   UpdatedAt: '',
+  Health: { Level: 'ok', Text: 'Running' },
   RunningTasks: 2,
+  ConfirmedTasks: 2,
   DesiredTasks: 2,
   CompletedTasks: undefined,
   Job: undefined,
@@ -136,60 +136,6 @@ describe('tiles', () => {
   })
 })
 
-const update = (State: 'updating' | 'paused' | 'rollback_completed') => ({
-  UpdateStatus: { State, StartedAt: '', Message: '' },
-})
-
-test('the state of a service names its worst problem', () => {
-  const cases: [Partial<ServiceSummary>, string][] = [
-    [{}, 'Running'],
-    [{ RunningTasks: 1 }, 'Degraded'],
-    [{ RunningTasks: 1, ...update('updating') }, 'Updating'],
-    [update('paused'), 'Update paused'],
-    [update('rollback_completed'), 'Rolled back'],
-    [{ ...update('rollback_completed'), IsManualRollback: true }, 'Running'],
-    [{ RunningTasks: 0, DesiredTasks: 0, ...update('paused') }, 'Scaled to 0'],
-    [{ RunningTasks: 0, ...update('paused') }, 'Not running'],
-    [{ RunningTasks: 0, IsStopped: true }, 'Stopped'],
-    [{ RunningTasks: 0, CompletedTasks: 2, Job: { State: 'completed' } }, 'Completed'],
-    [{ RunningTasks: 0, CompletedTasks: 1, Job: { State: 'failed' } }, 'Failed'],
-    [{ RunningTasks: 0, CompletedTasks: 1, Job: { State: 'running' } }, 'Waiting'],
-    [{ RunningTasks: 0, Job: { State: 'scheduled' } }, 'Scheduled'],
-    [{ Job: { State: 'running', Failed: 'failed in run 1' } }, 'Failed'],
-    [{ Job: { State: 'running', Skipped: 'skipped its run' } }, 'Skips runs'],
-    [{ Job: { State: 'completed', NextExecution: '2020-01-01T00:00:00Z' } }, 'Overdue'],
-  ]
-  for (const [fields, text] of cases) assert.equal(healthOfService(service(fields)).text, text)
-})
-
-test('a canary that waits and a rollback are warnings', () => {
-  const UpdateStatus = { State: 'rollback_completed', StartedAt: '', Message: '' } as const
-  for (const fields of [
-    { UpdateStatus },
-    { Traffic: { CanaryPercent: 10, IsCanaryHeld: true as const } },
-  ]) {
-    assert.equal(healthOfService(service(fields)).tone, 'warn')
-  }
-})
-
-test('a certificate expires soon in its last 14 days, unless its renewal is still ahead', () => {
-  const report = { ID: 'a', Names: [], OrderedNames: [], Source: 'own', Status: 'valid' } as const
-  const stateOn = (day: string, renewal = {}): string =>
-    healthOfCertificate({ ...report, NotAfter: '2027-01-31', ...renewal }, Date.parse(day)).text
-  assert.equal(stateOn('2027-01-10'), 'valid')
-  assert.equal(stateOn('2027-01-20'), 'expires soon')
-  assert.equal(stateOn('2027-01-20', { RenewAt: '2027-01-29' }), 'valid')
-})
-
-test('a name without a certificate is a warning, unless the name is under localhost', () => {
-  const report = { ID: '', OrderedNames: [], Source: 'self-signed', Status: 'none' } as const
-  const names = ['localhost', 'blog.localhost', 'notlocalhost', 'localhost.example.com']
-  assert.deepEqual(
-    names.map((name) => healthOfCertificate({ ...report, Names: [name] }, 0).tone),
-    ['idle', 'idle', 'warn', 'warn'],
-  )
-})
-
 test('a label problem is listed once, with the routes that it affects', () => {
   const web = { ServiceID: 'web', ServiceName: 'web', Problems: ['bad hash'] }
   const rows = listLabelProblems([
@@ -241,6 +187,7 @@ describe('links', () => {
   test('the address of a page is parsed back, and a malformed one does not throw', () => {
     assert.deepEqual(parseLocation(serviceHref('a/b')), { section: 'services', name: 'a/b' })
     assert.deepEqual(parseLocation('#/services/%'), { section: 'services' })
+    assert.deepEqual(parseLocation(stackHref('a/b')), { section: 'services', stack: 'a/b' })
     assert.deepEqual(parseLocation(''), { section: 'cluster' })
   })
 })
@@ -313,64 +260,34 @@ test('numbers have few digits, and an unknown one is a dash', () => {
   )
 })
 
-const ended = (atMs: number, State: TaskSummary['State'] = 'failed') =>
-  task(`t${atMs}`, { State, DesiredState: 'shutdown', CreatedAtMs: atMs, UpdatedAtMs: atMs })
-
-const current = (State: TaskSummary['State']) => task('now', { State, CreatedAtMs: 9000 })
-
-const stateAt = (nowMs: number, ...tasks: TaskSummary[]) =>
-  healthOfService(service(), nowMs, tasks).text
-
-const countAt = (RunningTasks: number) =>
-  failingSlots(service({ RunningTasks }), [ended(1000)]).length
-
-describe('a service whose tasks fail', () => {
-  test('is failing between its restarts, and for as long as the doctor says so', () => {
-    assert.equal(stateAt(10_000, ended(1000), current('ready')), 'Failing')
-    const looping = service({ FailingTasks: ['now'] })
-    for (const history of [[], [ended(1000)]]) {
-      assert.equal(
-        healthOfService(looping, 10 ** 9, [...history, current('running')]).text,
-        'Failing',
-      )
-    }
-  })
-
-  test('says that it crashes, also while all its replicas run', () => {
-    const tasks = [{ ...ended(1000), Err: 'exit 3' }, current('running')]
-    assert.equal(describeReplicas(service({}), tasks), '2/2 running')
-    assert.equal(
-      describeReplicas(service({ FailingTasks: ['now'] }), tasks),
-      '2/2 running, but keeps crashing: exit 3',
-    )
-  })
-
-  test('is running after one failure, after an update, and once it has recovered from several', () => {
-    assert.equal(stateAt(10_000, ended(1000), current('running')), 'Running')
-    assert.equal(
-      stateAt(10_000, ended(1000), ended(2000, 'shutdown'), current('running')),
-      'Running',
-    )
-    assert.equal(stateAt(70_000, ended(1000), ended(2000), current('running')), 'Running')
-  })
-
-  test('is degraded while a running task reports an error', () => {
-    assert.equal(stateAt(0, task('a', { Err: 'target port 80 is closed' })), 'Degraded')
-  })
-
-  test('names a task without a successor only while a replica is missing', () => {
-    assert.deepEqual([countAt(1), countAt(2)], [1, 0])
-  })
+test('a time that has passed is due, and not in the past', () => {
+  assert.deepEqual(
+    [-300_000, 1000, 120_000].map((atMs) => formatDue(atMs, 0)),
+    ['due now', 'due now', 'in 2 minutes'],
+  )
 })
 
-const stateWith = (nowMs: number, ...added: Partial<TaskSummary>[]) => {
-  const tasks = [task('a'), ...added.map((it) => task('b', { Slot: 2, State: 'starting', ...it }))]
-  return healthOfService(service({ RunningTasks: 1 }), nowMs, tasks).text
-}
+test("the trouble of a service is its task's error, or else the API's finding", () => {
+  const tasks = [task('old', { State: 'failed', Err: 'exit 3' }), task('now')]
+  const textOf = (fields: Partial<ServiceSummary>) => describeTrouble(service(fields), tasks)
+  const CrashedTasks = ['old']
+  assert.equal(textOf({ CrashedTasks, ConfirmedTasks: 1 }), '1/2 running: exit 3')
+  assert.equal(
+    textOf({ CrashedTasks, FailingTasks: ['now'] }),
+    '2/2 running, but keeps crashing: exit 3',
+  )
 
-test('a service scales up while new replicas start, and is degraded if one is stuck or replaced', () => {
-  assert.equal(stateWith(0, {}), 'Scaling up')
-  assert.equal(stateWith(600_000, {}), 'Degraded')
-  assert.equal(stateWith(0, { State: 'pending', Err: 'no suitable node' }), 'Degraded')
-  assert.equal(stateWith(0, {}, { State: 'running', DesiredState: 'shutdown' }), 'Degraded')
+  const Health = { Level: 'warning', Text: 'Rolled back', Problem: 'its update failed' } as const
+  assert.equal(textOf({ Health }), '2/2 running: its update failed')
+})
+
+test('a service has the images of its running tasks, and without any that of its spec', () => {
+  const paused = service({ Image: 'web:2' })
+  const tasks = [task('old', { Image: 'web:1' }), task('new', { Image: 'web:2', State: 'failed' })]
+  assert.equal(describeImages(paused, tasks), 'web:1')
+  assert.equal(
+    describeImages(paused, [...tasks, task('next', { Image: 'web:2' })]),
+    'web:1 → web:2',
+  )
+  assert.equal(describeImages(paused, []), 'web:2')
 })

@@ -60,7 +60,12 @@ function graphOf(
   Calls: ApiServiceCall[],
   routers: ApiRouter[] = [],
 ) {
-  const services = names.map((Name) => ({ ID: Name, Name, Stack: /^(.+)_/.exec(Name)?.[1] }))
+  const services = names.map((Name) => ({
+    ID: Name,
+    Name,
+    Stack: /^(.+)_/.exec(Name)?.[1],
+    Health: { Level: 'ok' },
+  }))
   const report = { At, WatchedSeconds: 1, Calls, Warnings: [] }
   return buildGraph(services as ServiceSummary[], ways, report, routers)
 }

@@ -13,6 +13,7 @@ import {
   urlOfSearch,
 } from '#clients/dashboard/ui/logic/routes/route-list.ts'
 import { loneIndexesOf } from '#clients/dashboard/ui/logic/traffic.ts'
+import type { ApiHealth } from '#model/health.ts'
 import type { ServiceSummary } from '#model/cluster/watch.ts'
 import type { ApiRouter, EdgeSummary } from '#model/responses/extensions.ts'
 import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
@@ -38,10 +39,12 @@ test('a route is green only while it has a task and serves its clients', () => {
   assert.equal(healthOfRoute({ ...router, Tasks: 0 }, served).text, 'No ready task')
 })
 
-const stateOf = (...targets: Partial<ServiceSummary>[]): string => {
-  const wanted = { Mode: 'replicated', DesiredTasks: 1 }
+const stateOf = (...targets: ApiHealth[]): string => {
   const byName = new Map(
-    targets.map((it, at) => [`s${at}`, { ...wanted, ...it } as ServiceSummary]),
+    targets.map((Health, at) => [
+      `s${at}`,
+      { Mode: 'replicated', RunningTasks: 0, Health } as ServiceSummary,
+    ]),
   )
   const empty = { ...router, Tasks: 0, Targets: [...byName.keys()].map((name) => `${name}:80`) }
   const failing = { Serving: 'failing' } as RouteStats
@@ -49,12 +52,11 @@ const stateOf = (...targets: Partial<ServiceSummary>[]): string => {
   return `${tone} ${text}`
 }
 
-test('a route without tasks is red unless all its targets are off on purpose', () => {
-  assert.equal(stateOf({ IsStopped: true }), 'idle Stopped')
-  assert.equal(stateOf({ Traffic: { IsAsleep: true } }), 'idle Asleep')
-  assert.equal(stateOf({ DesiredTasks: 0 }), 'idle Scaled to 0')
-  assert.equal(stateOf({ DesiredTasks: 0 }, {}), 'bad No ready task')
-  assert.equal(stateOf({ DesiredTasks: 0, Mode: 'global' }), 'bad No ready task')
+test('a route without tasks is red unless all its targets are starting, or off on purpose', () => {
+  const stopped = { Level: 'idle', Text: 'Stopped' } as const
+  assert.equal(stateOf(stopped), 'idle Stopped')
+  assert.equal(stateOf({ Level: 'changing', Text: 'Starting' }), 'busy Starting')
+  assert.equal(stateOf(stopped, { Level: 'unconfirmed', Text: 'Not running' }), 'bad No ready task')
 })
 
 test('a route has the state that `route ls` prints', () => {

@@ -7,6 +7,7 @@ import {
   healthOfServing,
   idleStateOf,
   isProblem,
+  labelOf,
   type HealthLabel,
 } from '../health.ts'
 import { slowMs } from '../latency.ts'
@@ -25,7 +26,7 @@ export interface RouteRow {
  * Returns the state of a route as `route ls` names it, or the problem of an active route.
  * It is green only if its recent clients were served.
  *
- * @param idleState - The state of its targets, if they have no tasks on purpose.
+ * @param idleState - The state of its targets, if they are starting or have no tasks on purpose.
  */
 export function healthOfRoute(
   router: ApiRouter,
@@ -48,14 +49,16 @@ export function healthOfRoute(
   return { tone: traffic?.Serving ? 'good' : 'idle', text: 'Active' }
 }
 
-/** Returns the state of a route's targets if all are services without tasks on purpose, or else null. */
+/** Returns the state of a route's targets if all are services that are starting or have no tasks on purpose, or else null. */
 export function idleStateOfTargets(
   { Targets = [] }: ApiRouter,
   servicesByName: ReadonlyMap<string, ServiceSummary>,
 ): HealthLabel | null {
   const states = Targets.map((target) => {
     const service = servicesByName.get(target.replace(/:\d+$/, ''))
-    return service ? idleStateOf(service) : null
+    if (service === undefined) return null
+    const isStarting = service.Health.Level === 'changing' && service.RunningTasks === 0
+    return isStarting ? labelOf(service.Health) : idleStateOf(service)
   })
   return states.includes(null) ? null : (states[0] ?? null)
 }

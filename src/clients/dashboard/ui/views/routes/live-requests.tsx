@@ -1,4 +1,4 @@
-// The requests of a route as they end, each with where its time went.
+// The requests of a route as they end, and its failed ones of the last days, each with where its time went.
 import type { JSX } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import type { TapBatch, TappedRequest } from '#model/responses/tap.ts'
@@ -12,13 +12,15 @@ import {
   noRequests,
   type RecentRequests,
 } from '../../logic/routes/recent-requests.ts'
-import { repeatWhileVisible } from '../../polling.ts'
+import { repeatWhileVisible, useRepeated } from '../../polling.ts'
 import {
   Choice,
   Empty,
   Legend,
+  Loaded,
   Notice,
   Panel,
+  RelativeTime,
   Status,
   Table,
   type TableColumn,
@@ -93,11 +95,7 @@ export function LiveRequests({ recent, error }: RouteTap): JSX.Element {
           {error}
         </Notice>
       )}
-      {recent.missing.length > 0 && (
-        <Notice tone="warn" title="The requests of some nodes are missing:">
-          {recent.missing.map(({ Name, Error }) => `${Name} ${Error}`).join('; ')}.
-        </Notice>
-      )}
+      <MissingNodes missing={recent.missing} />
       {rows.length > 0 && (
         <>
           <Legend entries={phases} />
@@ -121,6 +119,93 @@ export function LiveRequests({ recent, error }: RouteTap): JSX.Element {
         </p>
       )}
     </Panel>
+  )
+}
+
+/** Long, because every node searches its kept requests, and the live list has the new ones. */
+const lookupRefreshMs = 5 * 60_000
+
+/** Reads the requests of a route that the nodes have kept. */
+async function lookUp(route: string, signal: AbortSignal): Promise<TapBatch> {
+  const decoder = new TextDecoder()
+  let text = ''
+  const onChunk = (chunk: Uint8Array): void =>
+    void (text += decoder.decode(chunk, { stream: true }))
+  // All that the nodes keep is asked for, because the browser's clock may be wrong.
+  const query = formatQuery({ route, since: '0' })
+  await readStream(`/mesh/tap${query}`, signal, { hasHeartbeat: true, onChunk })
+  return JSON.parse(text) as TapBatch
+}
+
+/** The panel with the failed requests that the nodes have kept, the newest first. */
+export function FailedRequests({ route }: { route: string }): JSX.Element {
+  const lookup = useRepeated(lookupRefreshMs, async (signal) => ({
+    ...(await lookUp(route, signal)),
+    atMs: Date.now(),
+  }))
+  const aside = lookup.data && `Up to seven days, until ${formatClock(lookup.data.atMs)}`
+  return (
+    <Panel title="Failed requests" aside={aside}>
+      <Loaded from={lookup} what="the failed requests">
+        {({ Requests, Missing, Dropped, LeftOut = 0 }) => {
+          const rows = Requests.filter(({ IsFailed }) => IsFailed).reverse()
+          return (
+            <>
+              <MissingNodes missing={Missing} />
+              {rows.length === 0 ? (
+                <Empty title="None found">
+                  A node keeps its failed requests until it needs the room.
+                </Empty>
+              ) : (
+                <Table
+                  label="Failed requests"
+                  class="paths"
+                  columns={failureColumns}
+                  rows={rows}
+                  keyOf={keyOfRequest}
+                  pageSize={10}
+                />
+              )}
+              {Dropped + LeftOut > 0 && (
+                <p class="note">
+                  This list lacks up to {countOf(Dropped + LeftOut, 'request')} that failed or were
+                  slow. <code>meshctl tap --since</code> can filter on the nodes.
+                </p>
+              )}
+            </>
+          )
+        }}
+      </Loaded>
+    </Panel>
+  )
+}
+
+const failureColumns: TableColumn<TappedRequest>[] = [
+  { title: 'When', cell: ({ Time }) => <RelativeTime atMs={Date.parse(Time)} /> },
+  { title: 'Status', cell: ({ Status: code }) => <Status tone="bad">{code}</Status> },
+  {
+    title: 'Request',
+    class: 'wrap prose',
+    cell: ({ Method, Path, RequestID, Reason }) => (
+      <>
+        {Method} {Path}
+        <div class="note">
+          {[Reason, RequestID && `id ${RequestID}`].filter(Boolean).join(' · ')}
+        </div>
+      </>
+    ),
+  },
+  { title: 'Client', class: 'wide', cell: ({ Caller, Client }) => Caller || Client },
+  { title: 'From', cell: ({ Middleware, Task }) => Middleware || Task || 'the edge' },
+  { title: 'Duration', class: 'number wide', cell: ({ DurationMs }) => formatLatency(DurationMs) },
+]
+
+function MissingNodes({ missing }: { missing: TapBatch['Missing'] }): JSX.Element | null {
+  if (missing.length === 0) return null
+  return (
+    <Notice tone="warn" title="The requests of some nodes are missing:">
+      {missing.map(({ Name, Error }) => `${Name} ${Error}`).join('; ')}.
+    </Notice>
   )
 }
 

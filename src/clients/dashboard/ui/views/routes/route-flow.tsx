@@ -8,7 +8,7 @@ import type { ReplicaOutlier } from '#model/stats/stats-api.ts'
 import { describeMiddlewareKind } from '../../../../api-client/explanation-text.ts'
 import { sortByName } from '../../logic/cluster-state.ts'
 import { formatLatency } from '../../logic/format.ts'
-import { healthOfCertificate, type Tone } from '../../logic/health.ts'
+import { labelOf, type Tone } from '../../logic/health.ts'
 import { serviceHref } from '../../logic/location.ts'
 import { hasFailedInMiddleware, type RouteTimes } from '../../logic/routes/recent-requests.ts'
 import { nameOfNode, servicesById } from '../../store.ts'
@@ -119,7 +119,7 @@ function entryItems({ router, details, edge }: FlowProps): JSX.Element[] {
 function HostsCertificate({ hosts }: { hosts: RouteDetails['Hosts'] }): JSX.Element {
   const report = hosts[0]?.Certificate
   const state = report ? (
-    <Health of={healthOfCertificate(report, Date.now())} />
+    <Health of={labelOf(report.Health)} />
   ) : (
     <Status tone="warn">self-signed</Status>
   )

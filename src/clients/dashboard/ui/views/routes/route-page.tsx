@@ -18,7 +18,7 @@ import { servicesById } from '../../store.ts'
 import { Empty, Endpoint, Health, Loaded, Notice, PageHeader, WithCode } from '../elements.tsx'
 import { OutlierNotices } from '../service-problems.tsx'
 import { StatsNotice, useRouting } from '../service-table.tsx'
-import { LiveRequests, useTap } from './live-requests.tsx'
+import { FailedRequests, LiveRequests, useTap } from './live-requests.tsx'
 import { RouteCharts } from './route-charts.tsx'
 import { RouteFlow } from './route-flow.tsx'
 import { currentRowsOf, RouterLink, RouterOwner } from './route-table.tsx'
@@ -99,6 +99,7 @@ function ExistingRoute(props: {
       </Loaded>
       {hasRequests && <RouteCharts name={name} current={traffic} />}
       {hasRequests && <LiveRequests {...tap} />}
+      {hasRequests && <FailedRequests route={name} />}
       {hasRequests && <OtherRequests {...router} />}
     </>
   )

@@ -92,7 +92,7 @@ function describeTrouble({ Outliers, Serving, Recent, P95Ms }: RouteStats): stri
   return (P95Ms ?? 0) >= slowMs ? `p95 ${formatLatency(P95Ms)}` : ''
 }
 
-const columns: TableColumn<RouteRow>[] = [
+const columnsWith = (winner: ApiRouter | undefined): TableColumn<RouteRow>[] => [
   {
     title: 'Route',
     class: 'wrap',
@@ -101,6 +101,12 @@ const columns: TableColumn<RouteRow>[] = [
         <a class="route-link" href={routeHref(name, router.Protocol)} title={router.Rule}>
           {siteOf(router)}
         </a>
+        {name === winner?.Name && router.Protocol === winner.Protocol && (
+          <>
+            {' '}
+            <span class="badge accent">gets this URL</span>
+          </>
+        )}
         <div class="note">
           {name}
           <span class="wide"> · {router.EntryPoints?.join(', ')}</span>
@@ -142,7 +148,13 @@ const columns: TableColumn<RouteRow>[] = [
 
 const keyOfRow = ({ name, router }: RouteRow): string => `${router.Protocol} ${name}`
 
-/** A row for each route, with its state, its guards and its traffic. */
-export const RouteTable = ({ rows }: { rows: readonly RouteRow[] }): JSX.Element => (
-  <Table label="Routes" class="routes" columns={columns} rows={rows} keyOf={keyOfRow} />
+/** A row for each route, with its state, its guards and its traffic. `winner` gets the URL of a search. */
+export const RouteTable = ({
+  rows,
+  winner,
+}: {
+  rows: readonly RouteRow[]
+  winner?: ApiRouter | undefined
+}): JSX.Element => (
+  <Table label="Routes" class="routes" columns={columnsWith(winner)} rows={rows} keyOf={keyOfRow} />
 )

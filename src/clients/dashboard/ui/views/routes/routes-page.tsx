@@ -56,7 +56,7 @@ export function RoutesPage(): JSX.Element {
           all.length === 0 ? (
             <NoRoutes isEdgeOff={edge?.Enabled === false} />
           ) : (
-            <FilteredRoutes rows={found} />
+            <FilteredRoutes rows={found} winner={Route?.Router} />
           )
         }
       </Loaded>
@@ -74,7 +74,13 @@ const NoRoutes = ({ isEdgeOff }: { isEdgeOff: boolean }): JSX.Element => (
   </div>
 )
 
-function FilteredRoutes({ rows }: { rows: readonly RouteRow[] }): JSX.Element {
+function FilteredRoutes({
+  rows,
+  winner,
+}: {
+  rows: readonly RouteRow[]
+  winner: ApiRouter | undefined
+}): JSX.Element {
   const [chosen, choose] = useState('All')
   const options = Object.entries(filters).map(([name, isWanted]) => ({
     name,
@@ -92,7 +98,7 @@ function FilteredRoutes({ rows }: { rows: readonly RouteRow[] }): JSX.Element {
           Try a part of a host, a service or a middleware, or another filter.
         </Empty>
       ) : (
-        <RouteTable rows={shown} />
+        <RouteTable rows={shown} winner={winner} />
       )}
     </Panel>
   )
