@@ -608,6 +608,8 @@ export interface ServiceDeploy {
   readonly Data?: readonly string[]
   /** The digest of that data when the former version had stopped. Null if that is not known. */
   readonly Digest?: string | null
+  /** The homes are still listing data for `Digest`, and the new tasks no longer wait for that. */
+  readonly IsListing?: true
   /** What `Digest` covers. */
   readonly Compared?: ComparedData
   readonly Comparison?: DataComparison
@@ -635,6 +637,8 @@ export interface ComparedData {
 export interface DataComparison extends ComparedData {
   /** The catalog's index at the request, so that no late report passes for a current one. */
   readonly Step: number
+  /** Tasks may start while a home lists the data, so a write from then on must show as a change. */
+  readonly IsFirst?: true
   /** No task of the service could write from the request on. */
   readonly IsFinal?: true
 }

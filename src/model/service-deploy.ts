@@ -40,8 +40,12 @@ export const isBeingChecked = (deploy: Pick<ServiceDeploy, 'State'> | undefined)
   deploy?.State === 'failing' || deploy?.State === 'returning'
 
 /** Whether the digest of a service's data has yet to be taken. */
-export const lacksDigest = ({ State, Data, Digest }: ServiceDeploy): boolean =>
-  State === 'updating' && Data !== undefined && Digest === undefined
+export const lacksDigest = (deploy: ServiceDeploy): boolean =>
+  holdsForDigest(deploy) || deploy.IsListing === true
+
+/** Whether new tasks must wait for that digest, unless the former version still runs. */
+export const holdsForDigest = ({ State, Data, Digest, IsListing }: ServiceDeploy): boolean =>
+  State === 'updating' && Data !== undefined && Digest === undefined && !IsListing
 
 const unsettledServices = deployIndex(({ Deploy }) => {
   if (Deploy === undefined) return undefined

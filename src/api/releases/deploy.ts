@@ -154,7 +154,7 @@ export function writeDeploy(
   checkReleaser(catalog, caller, draft, false)
 
   const isOptional = body.RestorePoint === 'optional'
-  const point = body.RestorePoint && beginForDeploy(request, stack, { isOptional })
+  const point = body.RestorePoint && beginForDeploy(request, stack, { isOptional, own: draft.own })
   const head = {
     Stack: stack,
     Number,

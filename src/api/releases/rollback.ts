@@ -24,6 +24,7 @@ import {
   type RollbackRefusal,
   type RollbackTarget,
 } from '#model/releases/rollback-target.ts'
+import { findEarlierFailure } from '#model/releases/way-back.ts'
 import { findRollbackObstacle } from '#model/rollback.ts'
 import { modeView } from '#model/service-mode.ts'
 import { portClaim, portView, serviceById, serviceByName, servicesInStack } from '#model/service.ts'
@@ -87,6 +88,7 @@ export const planRollback: ApiHandler<'GET /mesh/releases/{}/rollback'> = async 
     ...(point && { RestorePoint: reportFor(question, stack, point) }),
     ...(point && dataCommandOf(view.catalog, newest, target)),
     Paused: pausedServicesOf(newest),
+    EarlierFailure: point && findEarlierFailure(view.catalog, point)?.release.Number,
   })
 }
 
@@ -125,7 +127,8 @@ export const rollBackStack: ApiHandler<'POST /mesh/releases/{}/rollback'> = asyn
   const Number = await retryOnContention(context, async (view) => {
     const stack = stackOf(view.catalog, request)
     const write = writeRollback({ view, caller, stack, nowMs: clock.nowMs(), random }, body)
-    for (const changes of write.transactions) await context.write(changes)
+    // The release that is taken back may have filled the disk.
+    for (const changes of write.transactions) await context.write(changes, { isEssential: true })
     return write.Number
   })
   sendJson(request, 200, { Number, Services: [] })

@@ -63,10 +63,11 @@ export const rollBackData: ApiHandler<'POST /mesh/restore-points/{}/rollback'> =
     const nowMs = clock.nowMs()
     const obstacle = findReturnObstacle(point, [service], { catalog, random, nowMs })
     if (obstacle !== null) throw conflict('nothing was rolled back', obstacle)
-    await context.write([
+    const changes = [
       ...promoteRestorePoint(catalog, service.id, beginRollback(point, nowMs)),
       ...noteChangeByHand(catalog, service, null),
-    ])
+    ]
+    await context.write(changes, { isEssential: true })
   })
   sendJson(request, 200, { Warnings: null })
 }

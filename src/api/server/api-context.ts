@@ -87,15 +87,16 @@ export class ApiContext {
   /**
    * Commits `changes` as one transaction, and resolves with its log index once it is applied.
    *
+   * @param isEssential - It may use the reserve of a full disk.
    * @throws ApiError with Docker's status if the catalog rejects the transaction, or 503 on a
    *   worker.
    * @throws MeshError `raft/outcome-unknown` after a timeout, or another fault of the proposal.
    */
-  async write(changes: readonly Change[]): Promise<number> {
+  async write(changes: readonly Change[], { isEssential = false } = {}): Promise<number> {
     this.requireManager()
     const { catalog } = this.localView()
     const request = generateId(this.deps.random)
-    const proposed = this.deps.node.propose(changes, { request })
+    const proposed = this.deps.node.propose(changes, { request, isEssential })
     const result = await this.#awaitConsensus(proposed)
     if (result.kind === 'refused') throw this.#toApiError(result.refusal, changes)
     this.deps.audit.noteChanges(changes, catalog)

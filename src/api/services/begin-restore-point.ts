@@ -3,12 +3,14 @@ import { generateId } from '#mesh/base/ids.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { CatalogReader, Change } from '#mesh/catalog/types.ts'
 import { isFailing } from '#manager/releases/failing-service.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 import { nodeById } from '#model/node.ts'
 import type { ClusterView } from '#model/observed.ts'
+import type { ServiceSet } from '#model/releases/release-spec.ts'
 import { isRollback, serviceById, servicesInStack, type ServiceView } from '#model/service.ts'
 import { isNodeLost } from '#model/volumes/copies.ts'
 import { isInExcludedPart } from '#model/volumes/excluded-parts.ts'
-import { writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
+import { classifyMounts, writesData, type ClassifiedMount } from '#model/volumes/mounts.ts'
 import { describeOperation, findRefusing } from '#model/volumes/operations.ts'
 import {
   hasVisitors,
@@ -66,11 +68,12 @@ interface BegunRestorePoint {
  * Gives a stack a restore point for a deploy.
  *
  * @param isOptional - The deploy goes on if it cannot be made. So it does while a site of the stack is failing.
+ * @param own - The specs of the deploy. What they exclude is not copied.
  */
 export function beginForDeploy(
   context: BeginContext,
   stack: string,
-  { isOptional }: { readonly isOptional: boolean },
+  { isOptional, own }: { readonly isOptional: boolean; readonly own: ServiceSet },
 ): BegunRestorePoint {
   const { catalog } = context.view
   const services = servicesInStack(catalog, stack)
@@ -78,7 +81,7 @@ export function beginForDeploy(
   // No later code has run while the earlier one is being made.
   const earlier = restorePointOf(catalog, stack)
   const point =
-    earlier && isBeingMade(earlier) ? earlier : planRestorePoint(context, stack, services)
+    earlier && isBeingMade(earlier) ? earlier : planRestorePoint(context, stack, services, own)
   if (point === null) return { changes: [storeRestorePoint(catalog, stack, null) ?? []].flat() }
 
   const hasOutage = services.some(
@@ -111,19 +114,22 @@ function planRestorePoint(
   context: BeginContext,
   owner: string,
   services: readonly ServiceView[],
+  next: ServiceSet = new Map(),
 ): RestorePoint | null {
   const { view, nowMs, random } = context
   const { catalog } = view
   const copied = new Map<string, CopiedVolume>()
   const omitted = new Map<string, OmittedData>()
   for (const service of services) {
-    const uses = withKeptFolders(catalog, service, mountsOfSlots(service, writesData)).flatMap(
-      (mount) => {
-        const volume = findOwnVolume(volumesNamed(catalog, mount.source), service.name)
-        if (volume && isInExcludedPart({ service, mount }, volume.body)) return []
-        return { mount, volume, Reason: findReasonToOmit(context, owner, mount, volume) }
-      },
+    const mounts = withExclusionsOf(
+      next.get(service.name)?.Spec,
+      mountsOfSlots(service, writesData),
     )
+    const uses = withKeptFolders(catalog, service, mounts).flatMap((mount) => {
+      const volume = findOwnVolume(volumesNamed(catalog, mount.source), service.name)
+      if (volume && isInExcludedPart({ service, mount }, volume.body)) return []
+      return { mount, volume, Reason: findReasonToOmit(context, owner, mount, volume) }
+    })
     // A program may need all its files from one instant, unless a label says otherwise.
     const lacking = uses.find(
       ({ mount, Reason }) => Reason && mount.class === 'kept' && !mount.isExcluded,
@@ -168,6 +174,17 @@ function planRestorePoint(
     StepAtMs: nowMs,
     ...(isTooLarge && { Obstacle: { Reason } }),
   }
+}
+
+/** Marks the mounts that a service's next spec excludes. Otherwise no deploy could add the label that it needs. */
+function withExclusionsOf(
+  next: ServiceSpec | undefined,
+  mounts: ClassifiedMount[],
+): ClassifiedMount[] {
+  const excluded = next ? classifyMounts(next).filter(({ isExcluded }) => isExcluded) : []
+  return mounts.map((mount) =>
+    excluded.some(({ source }) => source === mount.source) ? { ...mount, isExcluded: true } : mount,
+  )
 }
 
 /** Says why no restore point has a mount of this kind. */

@@ -29,7 +29,8 @@ export const removeRestorePoint = (
     }
     if (point.Phase !== 'ready') throw conflict(`the restore point of ${own.Name} is in use`)
 
-    await context.write([storeRestorePoint(view.catalog, id, null) ?? []].flat())
+    const changes = [storeRestorePoint(view.catalog, id, null) ?? []].flat()
+    await context.write(changes, { isEssential: true })
     const others = point.Volumes.filter((it) => it !== own).map(({ Name }) => Name)
     return others.length === 0 ? [] : [`that restore point is also gone for ${listOf(others)}`]
   })

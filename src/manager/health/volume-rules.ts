@@ -5,6 +5,7 @@ import type { Finding } from '#model/diagnosis/report.ts'
 import { countOf, listOf, namesOf } from '#model/formats/words.ts'
 import {
   checkDataRollbacks,
+  checkSetAsideCopies,
   checkSparedRestorePoints,
 } from '#model/diagnosis/restore-point-rules.ts'
 import { checkTransfers } from '#model/diagnosis/transfer-rules.ts'
@@ -80,6 +81,7 @@ export const volumesCheck: DoctorCheck = {
       ...checkTransfers(kept, nowMs),
       ...checkDataRollbacks(view.catalog),
       ...checkSparedRestorePoints(view),
+      ...checkSetAsideCopies(view),
       ...crowded,
       ...unkept,
       ...replicasWithoutHome(view),

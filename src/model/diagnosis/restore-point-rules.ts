@@ -3,10 +3,11 @@ import { quote } from '#mesh/base/mesh-error.ts'
 import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { quoteShellWord } from '../formats/shell-words.ts'
 import { humanBytes } from '../formats/units.ts'
-import { nodeById } from '../node.ts'
+import { nodeById, nodesOf } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
 import { findWayBack, isOnFullDisk } from '../releases/way-back.ts'
 import { serviceById } from '../service.ts'
+import { isExpiring } from '../volumes/folders.ts'
 import {
   restorePointFolder,
   restorePointsByOwner,
@@ -65,4 +66,20 @@ export function checkSparedRestorePoints({ catalog, observed }: ClusterView): Fi
     const hint = `if you will not go back, \`meshctl volume rm ${copy}\` deletes it`
     return [{ severity: 'warning', nodes: [], what, hint }]
   })
+}
+
+/** Reports the copies that a rollback or a restore has set aside on a disk that fills. */
+export function checkSetAsideCopies({ catalog, observed }: ClusterView): Finding[] {
+  return nodesOf(catalog)
+    .filter(({ id }) => observed.nodes.get(id)?.diskPressure !== undefined)
+    .flatMap(({ id, name: node }) =>
+      [...(observed.volumes.get(id) ?? [])].flatMap(([name, { folders = [] }]) =>
+        folders.filter(isExpiring).map((folder): Finding => ({
+          severity: 'warning',
+          nodes: [node],
+          what: `data that was set aside from ${name} takes room on a disk that fills`,
+          hint: `if you do not need it, \`meshctl volume rm ${quoteShellWord(`${name}@${node}/${folder}`)}\` deletes it`,
+        })),
+      ),
+    )
 }

@@ -3,8 +3,8 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import { chooseRestorePoint } from '../data-rollback.ts'
 import type { Observed } from '../observed.ts'
 import { serviceById } from '../service.ts'
-import { homesOf, type RestorePoint } from '../volumes/restore-point.ts'
-import { releasesOf } from './release.ts'
+import { homesOf, restorePointsByOwner, type RestorePoint } from '../volumes/restore-point.ts'
+import { releasesOf, type Release } from './release.ts'
 import { findRestorePointFor, findRollbackTarget } from './rollback-target.ts'
 
 /** How long a full disk spares the restore point after its deploy has ended well. */
@@ -31,6 +31,28 @@ export function findWayBack(catalog: CatalogReader, owner: string): WayBack | un
   const [{ State, EndedAtMs = 0 } = {}] = releasesOf(catalog, owner)
   const endedAtMs = State === 'succeeded' || State === 'went back' ? EndedAtMs : Infinity
   return point && { point, sparedUntilMs: endedAtMs + sparedMs }
+}
+
+/**
+ * Finds the first of the releases that have failed in a row before a restore point was made, with its own restore
+ * point. The later one may have what such a release did to the data.
+ */
+export function findEarlierFailure(
+  catalog: CatalogReader,
+  { Id, Stack = '' }: RestorePoint,
+): { readonly release: Release; readonly point: RestorePoint } | undefined {
+  const releases = releasesOf(catalog, Stack)
+  const earlier = releases.slice(releases.findLastIndex((it) => it.RestorePoint === Id) + 1)
+  const lastSuccess = earlier.findIndex(({ State }) => State === 'succeeded')
+  const points = (restorePointsByOwner(catalog).get(Stack) ?? []).map(([, point]) => point)
+
+  return earlier
+    .slice(0, Math.max(lastSuccess, 0))
+    .flatMap((release) => {
+      const point = points.find((it) => it.Id === release.RestorePoint && it.Phase === 'ready')
+      return point ? { release, point } : []
+    })
+    .at(-1)
 }
 
 /** Whether a home of a restore point reports that its disk is about to be full. */

@@ -111,6 +111,8 @@ export interface RollbackPlan {
   readonly DataCommand?: string
   /** The services at which the newest release has paused, each with the reason why it did not go back. */
   readonly Paused: readonly { readonly Name: string; readonly Obstacle: string }[]
+  /** The number of a release that had failed before that restore point was made, and whose own one still exists. */
+  readonly EarlierFailure?: number | undefined
 }
 
 /** A rollback whose plan a person has seen. It is refused if a release or the restore point has changed since. */

@@ -103,13 +103,18 @@ export async function digestDifferences(
   return { digest: sum.text, changed }
 }
 
-/**
- * Digests the names in a tree, and the sizes and times of modification of its files. It throws as `digestDifferences`.
- *
- * @param parts - Only these count, if there are any.
- */
+/** A folder or a file that has no copy. */
+export interface ListedTree {
+  readonly root: string
+  /** Only these count, if there are any. */
+  readonly parts: TreeParts
+  /** The digest stands for the tree at this time. If that was written later, it equals no other. */
+  readonly quietSinceMs: number
+}
+
+/** Digests the names in a tree, and the sizes and times of modification of its files. It throws as `digestDifferences`. */
 export async function digestListing(
-  { root, parts }: { readonly root: string; readonly parts: TreeParts },
+  { root, parts, quietSinceMs }: ListedTree,
   { sinceMs, maxCount }: ChangeQuery,
   signal: AbortSignal,
 ): Promise<TreeDigest> {
@@ -124,13 +129,18 @@ export async function digestListing(
     const isFile = shape.startsWith('f')
     sum.add(`${path}\0${shape}\0${isFile ? mtime : ''}`)
 
+    // A time in the future is no write.
+    const writtenAtMs = Math.min(Number(mtime) * 1000, ctimeMs)
+    if (writtenAtMs >= quietSinceMs) sum.add(randomUUID())
     const changed = isFile ? files : folders
-    const isLater = Math.min(Number(mtime) * 1000, ctimeMs) >= sinceMs
-    if (isLater && changed.length < maxCount) changed.push(path)
+    if (writtenAtMs >= sinceMs && changed.length < maxCount) changed.push(path)
   })
 
   // Only its folder tells of a file that has gone.
-  return { digest: sum.text, changed: files.length > 0 ? files : folders }
+  return {
+    digest: sum.text,
+    changed: [...files, ...folders.map((it) => `${it}/`)].slice(0, maxCount),
+  }
 }
 
 /** Whether a file or a folder of a tree was written after a time. It throws as `digestDifferences`. */

@@ -1,7 +1,7 @@
 // Digests the data of a stopped service: how it differs from its copies in a restore point, or else its listing.
 import { hash } from 'node:crypto'
 import { join } from 'node:path'
-import type { ComparedData } from '#model/docker.ts'
+import type { DataComparison } from '#model/docker.ts'
 import { maxChangedFiles, type RestorePointRecord } from '#model/observed.ts'
 import { TreeScan } from '../copy/changed-files.ts'
 import {
@@ -20,7 +20,10 @@ import { readOrigin } from '../volumes/volume-origin.ts'
 import { openCopiedVolume, type NamedVolume, type StepContext } from './step-context.ts'
 
 /** This node's part of a `DataComparison`. */
-export interface OwnComparison extends Pick<ComparedData, 'RestorePoint' | 'StoppedAtMs'> {
+export interface OwnComparison extends Pick<
+  DataComparison,
+  'RestorePoint' | 'StoppedAtMs' | 'IsFirst'
+> {
   readonly copied: readonly NamedVolume[]
   readonly listed: readonly (NamedVolume & { readonly Parts?: readonly string[] })[]
 }
@@ -33,10 +36,14 @@ const unchanged: TreeDigest = { digest: '', changed: [] }
 const joinDigests = (digests: string[]): string =>
   hash('sha256', digests.sort().join()).slice(0, 20)
 
-/** @throws MeshError `volume/copy-failed`. */
+/**
+ * @param onListing - Called when only data without a copy is left.
+ * @throws MeshError `volume/copy-failed`.
+ */
 export async function compareData(
-  { RestorePoint = '', StoppedAtMs = Infinity, copied, listed }: OwnComparison,
+  { RestorePoint = '', StoppedAtMs = Infinity, IsFirst, copied, listed }: OwnComparison,
   context: StepContext,
+  onListing: () => void,
 ): Promise<Pick<RestorePointRecord, 'digest' | 'listing' | 'changed'>> {
   const query = { sinceMs: StoppedAtMs, maxCount: maxChangedFiles }
   const changed: string[] = []
@@ -57,10 +64,12 @@ export async function compareData(
   const differences = await digestAll(copied, (it) =>
     digestChanges(RestorePoint, it, query, context),
   )
+  const quietSinceMs = IsFirst ? context.clock.nowMs() : Infinity
+  if (IsFirst && listed.length > 0) onListing()
   const listings = await digestAll(listed, async ({ Parts: parts = [], ...volume }) => {
     const { path: root, isOwnDevice } = await openCopiedVolume(volume, context)
     if (isOwnDevice) throw copyFault(`volume ${volume.Name} is a device of its own`)
-    return digestListing({ root, parts }, query, context.signal)
+    return digestListing({ root, parts, quietSinceMs }, query, context.signal)
   })
   return {
     digest: differences.length === 0 ? '' : joinDigests(differences),

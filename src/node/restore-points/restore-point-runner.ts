@@ -5,7 +5,9 @@ import type { NodeId } from '#mesh/base/ids.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { toJson } from '#model/catalog-object.ts'
+import { toNodeError } from '#model/node-errors.ts'
 import { maxRestorePointErrorLength, type RestorePointRecord } from '#model/observed.ts'
+import { dataRemedies } from '#model/remedies.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
 import {
   homesOf,
@@ -167,7 +169,7 @@ export class RestorePointRunner implements AsyncDisposable {
 
   /** Lists the comparisons that concern this node's volumes. */
   #comparisonsWith(points: readonly RestorePoint[]): Request[] {
-    const { catalog, self } = this.#deps
+    const { catalog, self, node } = this.#deps
     return comparedMembersOf(catalog()).flatMap(({ id, body: { Deploy } }): Request[] => {
       if (Deploy.Comparison === undefined) return []
       const { Volumes, Listed = [], Step: step, ...rest } = Deploy.Comparison
@@ -184,8 +186,10 @@ export class RestorePointRunner implements AsyncDisposable {
       const listed = Listed.flatMap((part) => atHome(part.ID).map((it) => ({ ...it, ...part })))
       if (copied.length + listed.length === 0) return []
 
+      const onListing = (): void =>
+        void node.publish(`restore-point/${id}`, { step: 0, begunStep: step })
       const perform: Step = async (context, report) =>
-        report(await compareData({ ...rest, copied, listed }, context))
+        report(await compareData({ ...rest, copied, listed }, context, onListing))
       return [{ id, step, volumes: copied, uncopied: listed, perform }]
     })
   }
@@ -215,7 +219,10 @@ export class RestorePointRunner implements AsyncDisposable {
     const reportFailure = (error: unknown): void => {
       const isCrowded = error instanceof CrowdedRollbackError
       const withoutRoom = isCrowded ? volumes.map(({ ID }) => ID) : []
-      report({ error: shorten(describeFault(error)), withoutRoom })
+      // The remedy for a long pause is one for backups. The deploy names its own.
+      const { text, remedy } = toNodeError(error)
+      const isLongPause = remedy?.code === dataRemedies.avoidPause.code
+      report({ error: shorten(isLongPause ? text : describeFault(error)), withoutRoom })
     }
     this.#enqueue(names, () => run().catch(reportFailure))
   }

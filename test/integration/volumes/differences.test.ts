@@ -88,7 +88,7 @@ test('without a copy, names, sizes and times of modification count, and only in 
   const since = { sinceMs: Date.now() - 50, maxCount: 5 }
   const listAfter = (command: string, parts = ['cache', 'missing']) => {
     shellIn(root.path, command)
-    return digestListing({ root: root.path, parts }, since, signal)
+    return digestListing({ root: root.path, parts, quietSinceMs: Infinity }, since, signal)
   }
 
   const first = await listAfter('true')
@@ -105,5 +105,11 @@ test('without a copy, names, sizes and times of modification count, and only in 
     digests.push((await listAfter(change)).digest)
   }
   assert.equal(new Set(digests).size, 5)
-  assert.deepEqual((await listAfter('true', [])).changed.toSorted(), ['a/rows', 'cache/2'])
+  const { changed } = await listAfter('true', [])
+  assert.deepEqual(changed.slice(0, 2).toSorted(), ['a/rows', 'cache/2'])
+  assert.match(changed[2] ?? '', /\/$/)
+
+  const late = { root: root.path, parts: [], quietSinceMs: since.sinceMs }
+  const [one, other] = await Promise.all([1, 2].map(() => digestListing(late, since, signal)))
+  assert.notEqual(one?.digest, other?.digest, 'a write during the listing is a change')
 })

@@ -1,4 +1,4 @@
-// A migration of a real PostgreSQL fills the disk that has the database and its restore point.
+// A migration of a real PostgreSQL fills the disk that has the database, its restore point and the only manager's log.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
@@ -57,11 +57,12 @@ test(
   async (t) => {
     await using fixture = await EngineFixture.ofEngines(['current', 'current', 'current'], {
       diskMib: 400,
+      place: (_lan, number) => ({ role: number === 1 ? 'manager' : 'worker' }),
     })
     await importImage(fixture, 'shop-db', postgresImage(entrypoint, { programs: [] }))
-    const [n1, n2] = fixture.machines
+    const [n1] = fixture.machines
     const run = (args: string[], input = '') =>
-      meshctl(n2.daemon.socketPath, args, { input, speedup: 1 })
+      meshctl(n1.daemon.socketPath, args, { input, speedup: 1 })
     const deploy = (migration: string) =>
       run(['stack', 'deploy', '--resolve-image=never', '-c', '-', 'shop'], fileOf(migration))
 
@@ -74,7 +75,7 @@ test(
       /keeps a restore point of \d[^]*deletes it/.test((await run(['doctor'])).out)
     await waitFor('the doctor names the restore point', isReported, 120_000)
 
-    t.diagnostic(await ok(n2, 'stack', 'rollback', '--data', '--yes', 'shop'))
+    t.diagnostic(await ok(n1, 'stack', 'rollback', '--data', '--yes', 'shop'))
     const count = [
       'exec',
       'shop_db',
@@ -88,5 +89,10 @@ test(
       'select count(*) from orders',
     ]
     assert.equal((await ok(n1, ...count)).trim(), String(rows))
+
+    const [, copy = ''] = /volume rm (\S+old-[^`]+)`/.exec((await run(['doctor'])).out) ?? []
+    await ok(n1, 'volume', 'rm', copy)
+    const corrected = await deploy(`${psql} 'select 2'`)
+    assert.equal(corrected.code, 0, corrected.err)
   },
 )

@@ -51,5 +51,5 @@ export const abortError = (stack: string, point: RestorePointReport | undefined)
   new CommandError(exitCodes.rolledBack, {
     what: 'the restore point could not be made, so the new version has not started',
     why: point?.Obstacle ? describeObstacle(point.Obstacle) : '',
-    hint: `deploy again; \`${acceptFlagsOf([restorePointRisk(stack)])}\` goes on without a restore point, and the label mesh.backup.exclude leaves a volume out for good`,
+    hint: `deploy again; \`${acceptFlagsOf([restorePointRisk(stack)])}\` goes on without a restore point. With the label mesh.backup.exclude, no deploy pauses or copies a volume, and no backup has its files; add mesh.backup.dump, so that a database is still backed up`,
   })

@@ -116,6 +116,11 @@ async function confirmPlan(
   if (isShown) io.out(`${described.lines.join('\n')}\n`)
 
   const ofData = point ? announceDataReturn(io, stack, point, isShown) : []
+  if (point && plan.EarlierFailure !== undefined) {
+    io.err(
+      `warning: this restore point has what the failed release ${plan.EarlierFailure} did to the data; for the data from before that, see \`meshctl volume inspect ${stack}\` and \`meshctl volume restore VOLUME --from\`\n`,
+    )
+  }
   const dangers = point ? [] : described.dangers
   for (const warning of dangers) io.err(`warning: ${warning}\n`)
   const style = { listsOn: 'out', risks: [...plan.Undone.map(riskOfUndoing), ...ofData] } as const

@@ -51,22 +51,35 @@ export interface ComparisonResult {
   readonly changed: readonly string[]
 }
 
+const homesOf = ({ volumes }: ChangeSet, ids: readonly string[]): Set<NodeId | null> =>
+  new Set(ids.map((it) => volumes.get(it)?.home ?? null))
+
+/** Whether each home has answered, or has only a listing left. */
+export function isOnlyListing(changeSet: ChangeSet, { id, body }: DeployMember): boolean {
+  const { Volumes = [], Listed = [], Step } = body.Deploy.Comparison ?? {}
+  return [...homesOf(changeSet, [...Volumes, ...Listed.map(({ ID }) => ID)])].every((home) => {
+    const record = home && changeSet.observed.restorePoints?.get(home)?.get(id)
+    return record && (record.step === Step || record.begunStep === Step)
+  })
+}
+
 /** Joins the answers of the homes. Returns undefined while one has not answered. */
 export function resultOf(
-  { observed, volumes }: ChangeSet,
+  changeSet: ChangeSet,
   { id, body }: DeployMember,
 ): ComparisonResult | undefined {
   const { Volumes = [], Listed = [], Step } = body.Deploy.Comparison ?? {}
-  const homesOf = (ids: readonly string[]): Set<NodeId | null> =>
-    new Set(ids.map((it) => volumes.get(it)?.home ?? null))
-  const listingHomes = homesOf(Listed.map(({ ID }) => ID))
+  const listingHomes = homesOf(
+    changeSet,
+    Listed.map(({ ID }) => ID),
+  )
 
   const digests: string[] = []
   const listings: string[] = []
   const changed: string[] = []
-  for (const home of homesOf(Volumes).union(listingHomes)) {
+  for (const home of homesOf(changeSet, Volumes).union(listingHomes)) {
     if (home === null) return { digest: null, changed: [] }
-    const record = observed.restorePoints?.get(home)?.get(id)
+    const record = changeSet.observed.restorePoints?.get(home)?.get(id)
     if (record === undefined || record.step !== Step) return undefined
 
     const listing = listingHomes.has(home) ? record.listing : ''

@@ -1,24 +1,45 @@
 // Takes the digest of a service's data once its former version has stopped.
-import { lacksDigest, type DeployMember } from '#model/service-deploy.ts'
+import { holdsForDigest, type DeployMember } from '#model/service-deploy.ts'
 import { stackOfService } from '#model/service.ts'
 import { mayRun } from '#model/task.ts'
 import { hasVisitors, restorePointOf, type RestorePoint } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { hasCurrentContainer } from '../task-dirty.ts'
-import { newComparison, planComparison, resultOf } from './comparison.ts'
+import { isOnlyListing, newComparison, planComparison, resultOf } from './comparison.ts'
 import { formerTasksOf, hasFormerTasks, hasWaited, sharersOf, withDeploy } from './members.ts'
 
-/** Longest wait of a new task for the digest of its data. Its visitors wait meanwhile. */
-const maxDigestMs = 10_000
+/** Longest wait of a new task for a home. Its visitors wait meanwhile. */
+const maxHoldMs = 10_000
+
+/** How long a new task waits for a listing that has begun. A longer one goes on beside the task. */
+const maxListingHoldMs = 1000
+
+/** Longest time for a listing. */
+const maxListingMs = 5 * 60_000
+
+/** Notes the homes' answer, or lets the new tasks start without it. */
+function awaitDigest(changeSet: ChangeSet, service: DeployMember): void {
+  const { Comparison: _answered, IsListing, ...deploy } = service.body.Deploy
+  const result = resultOf(changeSet, service)
+  const isHeld = result === undefined && !IsListing
+  if (
+    isHeld &&
+    hasWaited(changeSet, service, maxListingHoldMs) &&
+    isOnlyListing(changeSet, service)
+  ) {
+    withDeploy(changeSet, service, { ...service.body.Deploy, IsListing: true })
+  } else if (
+    result !== undefined ||
+    hasWaited(changeSet, service, IsListing ? maxListingMs : maxHoldMs)
+  ) {
+    withDeploy(changeSet, service, { ...deploy, Digest: result?.digest ?? null })
+  }
+}
 
 /** Takes the next step for a service that lacks its digest. */
 export function recordDigest(changeSet: ChangeSet, service: DeployMember): void {
-  const { Comparison, ...deploy } = service.body.Deploy
-  if (Comparison !== undefined) {
-    const result = resultOf(changeSet, service)
-    if (result === undefined && !hasWaited(changeSet, service, maxDigestMs)) return
-    return void withDeploy(changeSet, service, { ...deploy, Digest: result?.digest ?? null })
-  }
+  const deploy = service.body.Deploy
+  if (deploy.Comparison !== undefined) return awaitDigest(changeSet, service)
 
   if (keepsTasks(changeSet, service)) {
     return void withDeploy(changeSet, service, { ...deploy, Digest: null })
@@ -37,7 +58,10 @@ export function recordDigest(changeSet: ChangeSet, service: DeployMember): void 
   const next =
     asked.Volumes.length === 0 && asked.Listed === undefined
       ? { Digest: '' }
-      : { Comparison: newComparison(changeSet, asked), SinceMs: changeSet.nowMs }
+      : {
+          Comparison: { ...newComparison(changeSet, asked), IsFirst: true as const },
+          SinceMs: changeSet.nowMs,
+        }
   withDeploy(changeSet, service, { ...deploy, Compared, ...next })
 }
 
@@ -67,7 +91,7 @@ const awaitsSite = (changeSet: ChangeSet, service: DeployMember): boolean =>
   !hasVisitors(changeSet.catalog, service) &&
   sharersOf(changeSet, service).some(
     (other) =>
-      lacksDigest(other.body.Deploy) &&
+      holdsForDigest(other.body.Deploy) &&
       other.body.Deploy.StartsAfter === undefined &&
       hasVisitors(changeSet.catalog, other) &&
       formerTasksOf(changeSet, other).length > 0,

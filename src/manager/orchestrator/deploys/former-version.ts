@@ -2,6 +2,7 @@
 // It may not if its data has changed since it stopped, or if that is not known.
 import { listOf } from '#model/formats/words.ts'
 import type { UpdateCause } from '#model/docker.ts'
+import { maxChangedFiles } from '#model/observed.ts'
 import {
   awaitsReturn,
   digestPartOf,
@@ -34,12 +35,15 @@ const maxCheckMs = 5 * 60_000
 
 /** Takes the next step for a service that is `failing` or `returning`. */
 export function advanceCheck(changeSet: ChangeSet, service: DeployMember): void {
-  const { Comparison, Compared, Digest, Data = [], HadEnded } = service.body.Deploy
+  const { Comparison, Compared, Digest, Data = [], HadEnded, IsListing } = service.body.Deploy
   if (HadEnded) return keep(changeSet, service, 'its former version would run once more')
   if (!needsComparison(changeSet, service)) return goBack(changeSet, service)
 
+  if (isDataUntouched(changeSet, service)) return goBack(changeSet, service)
+  if (IsListing) return
+
   // Without a digest, no task of the release has run except beside the former version.
-  if (Digest === undefined || isDataUntouched(changeSet, service)) return goBack(changeSet, service)
+  if (Digest === undefined) return goBack(changeSet, service)
   if (Digest === null || Compared === undefined || hasWaited(changeSet, service, maxCheckMs)) {
     return keep(changeSet, service, describeUnknown(Data))
   }
@@ -69,6 +73,7 @@ export function findObstacleEarly(
 ): string | null | undefined {
   const { Deploy } = service.body
   const { Comparison, Compared, Digest, Data } = Deploy
+  if (Deploy.IsListing) return undefined
   if (Data === undefined || Digest === undefined || isDataUntouched(changeSet, service)) return null
   if (Digest === null || Compared === undefined) return describeUnknown(Data)
 
@@ -92,7 +97,8 @@ function describeResult(data: readonly string[], { digest, changed }: Comparison
 
   // A task chooses the names, and they must not pass for a part of a message or a command.
   const names = changed.map((path) => path.replaceAll(/[^\p{L}\p{N}./@+=_~-]/gu, '?'))
-  return names.length === 0 ? fact : `${fact} (${names.join(', ')})`
+  const start = names.length === maxChangedFiles ? 'for example ' : ''
+  return names.length === 0 ? fact : `${fact} (${start}${names.join(', ')})`
 }
 
 /**

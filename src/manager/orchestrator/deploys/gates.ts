@@ -3,7 +3,7 @@ import {
   earlyStoppersOf,
   isBeingChecked,
   isDeployMember,
-  lacksDigest,
+  holdsForDigest,
   type DeployMember,
 } from '#model/service-deploy.ts'
 import { formerSpecOf } from '#model/releases/by-hand.ts'
@@ -67,12 +67,12 @@ function awaitsEarlyStop(changeSet: ChangeSet, { name, body }: DeployMember): bo
     .map(({ id }) => changeSet.service(id))
     .filter(isDeployMember)
     .filter((it) => it.body.Deploy.StopsBefore?.includes(name))
-    .some((it) => hasFormerTasks(changeSet, it) || lacksDigest(it.body.Deploy))
+    .some((it) => hasFormerTasks(changeSet, it) || holdsForDigest(it.body.Deploy))
 }
 
 /** Whether a service's new tasks wait for the digest of its data. Beside the former version, they do not. */
 const awaitsDigest = (changeSet: ChangeSet, service: DeployMember): boolean =>
-  lacksDigest(service.body.Deploy) &&
+  holdsForDigest(service.body.Deploy) &&
   !formerTasksOf(changeSet, service).some((it) => it.isRunnable && it.state === 'running')
 
 /** Whether a task may not start yet, because of its deploy. */

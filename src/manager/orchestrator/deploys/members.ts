@@ -12,7 +12,7 @@ import { mountsOfSlots } from '#model/volumes/users.ts'
 import {
   digestPartOf,
   isDeployMember,
-  lacksDigest,
+  holdsForDigest,
   membersOfDeploy,
   type DeployMember,
 } from '#model/service-deploy.ts'
@@ -97,7 +97,9 @@ export function beginCheck(
   State: 'failing' | 'returning',
   Cause: UpdateCause,
 ): DeployMember {
-  const { Comparison: _abandoned, ...deploy } = service.body.Deploy
+  // Only the listing of the first digest goes on.
+  const { Comparison: _abandoned, ...rest } = service.body.Deploy
+  const deploy = rest.IsListing ? service.body.Deploy : rest
   return withDeploy(changeSet, service, { ...deploy, State, Cause, SinceMs: changeSet.nowMs })
 }
 
@@ -151,12 +153,14 @@ export function dataPartOf(
   const HadEnded = isGone ? earlier?.HadEnded : hasRunToEnd(changeSet, service)
   if (Data.length === 0) return { ...(HadEnded && { HadEnded }) }
 
-  // One digest cannot tell of data that each replica has for itself, or that has no home.
+  // One digest cannot tell of data that each replica or node has for itself.
   const isSingle = view.mode.kind === 'replicated' && view.mode.replicas <= 1
-  const isAtHome = mounts.every((it) => it.class === 'kept' && (isSingle || !it.isPerSlot))
-  const isToCome = !isGone || (earlier !== undefined && lacksDigest(earlier))
+  const isCommon = mounts.every(
+    (it) => ['kept', 'shared'].includes(it.class) && (isSingle || !it.isPerSlot),
+  )
+  const isToCome = !isGone || (earlier !== undefined && holdsForDigest(earlier))
   const digest =
-    isAtHome && isToCome ? {} : { Digest: null, ...(isGone && earlier && digestPartOf(earlier)) }
+    isCommon && isToCome ? {} : { Digest: null, ...(isGone && earlier && digestPartOf(earlier)) }
   return { ...digest, Data, ...(HadEnded && { HadEnded }) }
 }
 

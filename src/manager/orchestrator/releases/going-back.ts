@@ -163,7 +163,8 @@ function bringBack(pass: ReleasePass, service: DeployMember, Cause: UpdateCause)
   if (before === undefined) return void withDeploy(changeSet, service, { ID, State: 'returned' })
 
   pass.beginWrite()
-  const { Comparison: _abandoned, ...deploy } = service.body.Deploy
+  const { Comparison: _abandoned, ...rest } = service.body.Deploy
+  const deploy = rest.IsListing ? service.body.Deploy : rest
   const Deploy = { ...deploy, State: 'failing', Cause, SinceMs: changeSet.nowMs } as const
   const Obstacle = writeSpec(changeSet, service, before.Spec, { Deploy, job: 'rests' })
   if (Obstacle !== null) withDeploy(changeSet, service, { ID, State: 'paused', Obstacle })

@@ -1,6 +1,6 @@
 // The steps of a pass that concern restore points.
 import type { Observed } from '#model/observed.ts'
-import { findWayBack, isOnFullDisk } from '#model/releases/way-back.ts'
+import { findEarlierFailure, findWayBack, isOnFullDisk } from '#model/releases/way-back.ts'
 import {
   isInPlace,
   homesOf,
@@ -67,7 +67,7 @@ function isObsolete(changeSet: ChangeSet, point: RestorePoint): boolean {
 const isOutdated = (changeSet: ChangeSet, { Phase, Owner, Volumes }: RestorePoint): boolean =>
   Phase === 'ready' && Owner === undefined && !Volumes.every((it) => isInPlace(changeSet, it))
 
-/** Removes the restore points that are too many, or on a disk that fills. That of a rollback goes last. */
+/** Removes the restore points that are too many, or on a disk that fills. Those that a rollback may need go last. */
 function removeSurplus(changeSet: ChangeSet): void {
   const { catalog, observed, nowMs } = changeSet
   for (const [owner, entries] of restorePointsByOwner(catalog)) {
@@ -78,13 +78,16 @@ function removeSurplus(changeSet: ChangeSet): void {
     if (ready.length <= maxRestorePoints && cramped.length === 0) continue
 
     const target = findWayBack(catalog, owner)
-    const others = ready.filter(([, point]) => point.Id !== target?.point.Id)
-    for (const [id] of others.slice(maxRestorePoints - 1)) changeSet.replaceRestorePoint(id, null)
+    const beforeFailures = target && findEarlierFailure(catalog, target.point)?.point
+    const needed = ready.filter(([, it]) => it.Id === target?.point.Id || it === beforeFailures)
+    const others = ready.filter((it) => !needed.includes(it))
+    const surplus = others.slice(maxRestorePoints - Math.max(needed.length, 1))
+    for (const [id] of surplus) changeSet.replaceRestorePoint(id, null)
 
-    for (const [id, point] of cramped) {
-      const isTarget = point.Id === target?.point.Id
-      const isSpared = isTarget && (nowMs < target.sparedUntilMs || !isOnFullDisk(observed, point))
-      if (!isSpared) removeForRoom(changeSet, id, point)
+    const isFresh = nowMs < (target?.sparedUntilMs ?? 0)
+    for (const entry of cramped) {
+      const isSpared = needed.includes(entry) && (isFresh || !isOnFullDisk(observed, entry[1]))
+      if (!isSpared) removeForRoom(changeSet, ...entry)
     }
   }
 }

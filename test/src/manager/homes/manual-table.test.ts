@@ -128,7 +128,7 @@ function observe(example: Example, expectsRequest: boolean): string[] {
   const moves = kept.some((it) => findImmovable(observed, it) === null)
   const hasBackup = isBackedUp(cluster)
 
-  cluster.apply(beginForDeploy(cluster, 'shop', { isOptional: false }).changes)
+  cluster.apply(beginForDeploy(cluster, 'shop', { isOptional: false, own: new Map() }).changes)
   const copied = restorePointOf(cluster.catalog, 'shop')?.Volumes ?? []
 
   const cells = [kept.length > 0, hasBackup, copied.length > 0, moves].map((it): string =>

@@ -470,3 +470,26 @@ for (const [change, state] of [
     assert.equal(shop.newest.State, state)
   })
 }
+
+for (const [change, state] of [
+  ['', 'went back'],
+  ['other', 'paused'],
+] as const) {
+  test(`a long listing holds the new task for a second, and a release that fails meanwhile then ${state}`, () => {
+    const shop = new Shop()
+    shop.slowImages.add('slow')
+    shop.submit({ web: 'slow' })
+    shop.converge()
+    shop.beginListing()
+    shop.wait(1000)
+    assert.deepEqual(shop.started, ['db db', 'web slow'])
+
+    shop.report(shop.site, 'failed')
+    shop.wait(60_000)
+    assert.deepEqual(shop.states, { web: 'failing' })
+    shop.answerOnce()
+    shop.answer({ web: change })
+    shop.wait(10_000)
+    assert.equal(shop.newest.State, state)
+  })
+}

@@ -7,7 +7,7 @@ import {
   checkSparedRestorePoints,
 } from '#model/diagnosis/restore-point-rules.ts'
 import { dependsOnLabel } from '#model/dependencies.ts'
-import { findWayBack } from '#model/releases/way-back.ts'
+import { findEarlierFailure, findWayBack } from '#model/releases/way-back.ts'
 import { withStopped } from '#model/service.ts'
 import { restorePointOf, restorePointsOf } from '#model/volumes/restore-point.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
@@ -469,4 +469,29 @@ test('a stopped site and a failing database are no outage', () => {
     shop.release({ db: 'v2' })
     assert.deepEqual([shop.point.IsRequired, shop.point.HasOutage], [true, undefined])
   }
+})
+
+test('a full disk also spares the restore point from before the first of several failed releases', () => {
+  const shop = new Shop()
+  const made = ['v2', 'bad', 'bad', 'bad', 'bad'].map((web) => {
+    shop.startRelease({ web })
+    shop.converge()
+    shop.answer()
+    shop.wait(10_000)
+    return shop.point.Id
+  })
+  shop.setDiskPressure('a', 'critical')
+  shop.converge()
+  assert.deepEqual(idsOf(shop), [made[1], made[4]].sort())
+  assert.equal(findEarlierFailure(shop.catalog, shop.point)?.release.Number, 2)
+})
+
+test('the deploy that excludes a volume does not copy it', () => {
+  const shop = new Shop()
+  const db = { ...shop.specWith('db', 'db'), Labels: { ...Labels, 'mesh.backup.exclude': '/rows' } }
+  shop.release({ web: 'v2', db })
+  assert.deepEqual(
+    shop.point.Volumes.map(({ Name }) => Name),
+    ['uploads'],
+  )
 })

@@ -141,6 +141,15 @@ export class Shop extends HomeCluster {
     this.converge()
   }
 
+  /** Lets the homes say that they have begun to list the data, without an answer. */
+  beginListing(): void {
+    for (const { id, body } of comparedMembersOf(this.catalog)) {
+      const record = { step: 0, begunStep: body.Deploy.Comparison?.Step ?? 0 }
+      for (const { id: node } of nodesOf(this.catalog)) this.#report(node, id, record)
+    }
+    this.converge()
+  }
+
   /** Answers comparisons until the leader asks no more. */
   answer(digests: Readonly<Record<string, string | null>> = {}): void {
     for (let round = 0; round < 5; round++) this.answerOnce(digests)
