@@ -114,7 +114,9 @@ function FindingList({ findings }: { findings: readonly ReportedFinding[] }): JS
     <>
       {findings.slice(0, limit).map(({ Check, Severity, Problem, Remedy, Nodes }) => (
         <Notice tone={labels[Severity].tone} title={`${labels[Severity].text} in ${Check}:`}>
-          <WithCode text={Problem} />
+          <span class="problem">
+            <WithCode text={Problem} />
+          </span>
           <p class="remedy">
             <b>Try:</b> <WithCode text={Remedy} />
           </p>
