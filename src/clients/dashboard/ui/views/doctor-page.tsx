@@ -114,7 +114,7 @@ function FindingList({ findings }: { findings: readonly ReportedFinding[] }): JS
     <>
       {findings.slice(0, limit).map(({ Check, Severity, Problem, Remedy, Nodes }) => (
         <Notice tone={labels[Severity].tone} title={`${labels[Severity].text} in ${Check}:`}>
-          <span class="problem">
+          <span class="finding-text">
             <WithCode text={Problem} />
           </span>
           <p class="remedy">
