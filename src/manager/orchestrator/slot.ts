@@ -15,7 +15,7 @@ import {
   isUpdating,
   type SlotTasks,
 } from './update-progress.ts'
-import { awaitsTurn } from './deploys/gates.ts'
+import { awaitsProof, awaitsTurn } from './deploys/gates.ts'
 import { awaitsCopy } from './restore-points/gates.ts'
 
 /** A slot of a replicated service, or a node of a global one, with its current and past tasks. */
@@ -87,7 +87,9 @@ export function reconcileSlot(
       const isReplaced = mayStop(task, slot.successor, { service, slot, nowMs: changeSet.nowMs })
       const isNeeded =
         task.state === 'running' &&
-        (awaitsCopy(changeSet, slot.successor) || awaitsTurn(changeSet, service))
+        (awaitsCopy(changeSet, slot.successor) ||
+          awaitsTurn(changeSet, service) ||
+          awaitsProof(changeSet, service, task))
       if (mustStop || isHomeDrained || (isReplaced && !isNeeded)) {
         stopOutgoing(changeSet, slot, task)
       }

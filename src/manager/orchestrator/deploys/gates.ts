@@ -1,4 +1,5 @@
 // What releases ask of the other rules of a pass.
+import { isInFuture } from '#mesh/base/clock.ts'
 import {
   earlyStoppersOf,
   isBeingChecked,
@@ -9,8 +10,10 @@ import {
 import { formerSpecOf } from '#model/releases/by-hand.ts'
 import type { ServiceView } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
-import { compareTaskStates, type TaskView } from '#model/task.ts'
+import { compareTaskStates, runningAtMs, type TaskView } from '#model/task.ts'
+import { classifyMounts } from '#model/volumes/mounts.ts'
 import type { ChangeSet } from '../change-set.ts'
+import { hasCurrentContainer } from '../task-dirty.ts'
 import { allTasksOf, formerTasksOf, hasFormerTasks, hasWaited, membersNamed } from './members.ts'
 
 /**
@@ -35,10 +38,13 @@ export function needsComparison(changeSet: ChangeSet, service: DeployMember): bo
     return false
   }
 
-  // A failed pull and a failed start-first update leave the former version running.
+  // A failed pull and a failed start-first update leave the former version running. So do replicas on one node.
   const running = formerTasksOf(changeSet, service).filter(({ isRunnable }) => isRunnable)
+  const isPerSlot = classifyMounts(Spec).some((mount) => mount.isPerSlot)
   const isServed = (task: TaskView): boolean =>
-    running.some(({ slot, node }) => slot === task.slot && (slot > 0 || node === task.node))
+    running.some(
+      ({ slot, node }) => (slot > 0 && slot === task.slot) || (node === task.node && !isPerSlot),
+    )
   return running.length === 0 || !allTasksOf(changeSet, service).every(isServed)
 }
 
@@ -107,6 +113,24 @@ export function awaitsTurn(changeSet: ChangeSet, service: ServiceView): boolean 
         compareTaskStates(state, 'ready') >= 0,
     )
   return !membersNamed(changeSet, service, service.body.Deploy.StopsBefore).some(isDue)
+}
+
+/**
+ * Whether the last old replica on some data goes on serving until a new one has run for `monitor`. While it runs,
+ * a failure goes back whatever was written.
+ */
+export function awaitsProof(changeSet: ChangeSet, service: ServiceView, task: TaskView): boolean {
+  if (!followsDeploy(service) || service.body.Deploy.Data === undefined) return false
+  const others = changeSet
+    .tasksOf(service.id)
+    .filter((it) => it.slot !== task.slot && it.isRunnable && it.state === 'running')
+  if (others.length === 0 || !others.every((it) => hasCurrentContainer(it, service))) return false
+
+  const sinceMs = Math.min(...others.map((it) => runningAtMs(it) ?? it.createdAtMs))
+  const dueAtMs = sinceMs + service.rollout.monitorMs
+  const isEarly = changeSet.nowMs < dueAtMs && !isInFuture(sinceMs, changeSet.nowMs)
+  if (isEarly) changeSet.requeueAt(service.id, dueAtMs)
+  return isEarly
 }
 
 /** Returns when the wait of a service's new tasks for other services has ended, or now if it goes on. */

@@ -435,10 +435,10 @@ test('a deploy judges a service outside its files that a replaced release has be
 })
 
 /** A shop with three replicas that share their files, and whose release of them has begun. */
-function shopWithReplicas(image: string): Shop {
+function shopWithReplicas(image: string, replicas = 3): Shop {
   const shop = new Shop()
   const labels = { ...Labels, [colocatedLabel]: '["files"]' }
-  shop.deploy('app', { replicas: 3, mounts: [volumeMount('files')], Labels: labels })
+  shop.deploy('app', { replicas, mounts: [volumeMount('files')], Labels: labels })
   shop.wait(10_000)
   shop.startRelease({ app: image })
   shop.converge()
@@ -459,6 +459,7 @@ for (const [change, state] of [
 ] as const) {
   test(`after the last old replica has stopped, their files are compared, and the release ${state}`, () => {
     const shop = shopWithReplicas('v2')
+    shop.wait(5000)
     assert.deepEqual(appsOf(shop), ['app v2', 'app v2'], 'the last waits for the digest')
     shop.answerOnce()
     assert.deepEqual(appsOf(shop), Array(3).fill('app v2'))
@@ -490,6 +491,31 @@ for (const [change, state] of [
     shop.answerOnce()
     shop.answer({ web: change })
     shop.wait(10_000)
+    assert.equal(shop.newest.State, state)
+  })
+}
+
+test('the last old replica serves until a new one has run for its monitor, so that a late crash goes back', () => {
+  const shop = shopWithReplicas('v2', 2)
+  shop.wait(3000)
+  assert.deepEqual(appsOf(shop), ['app db', 'app v2'])
+
+  const running = shop.tasksOf('app').filter(({ state }) => state === 'running')
+  shop.report(running.find(({ spec }) => spec.image === 'v2') ?? assert.fail(), 'failed')
+  for (let round = 0; round < 4; round++) shop.wait(6000)
+  assert.deepEqual([shop.newest.State, appsOf(shop)], ['went back', ['app db', 'app db']])
+})
+
+for (const [on, state] of [
+  ['a', 'went back'],
+  [undefined, 'paused'],
+] as const) {
+  test(`a failed release of replicas without a home ${on ? 'goes back if they run on one node' : 'pauses if each has a node'}`, () => {
+    const shop = new Shop()
+    shop.deploy('app', { replicas: 3, mounts: [volumeMount('files')], Labels, ...(on && { on }) })
+    shop.wait(10_000)
+    shop.startRelease({ app: 'bad' })
+    for (let round = 0; round < 4; round++) shop.wait(6000)
     assert.equal(shop.newest.State, state)
   })
 }
