@@ -132,6 +132,7 @@ export const showProgress: ApiHandler<'GET /mesh/releases/{}/progress'> = async 
   sendJson(request, 200, {
     ...summaryOf(catalog, release, nowMs),
     ...(release.IsFinishing && { IsFinishing: true }),
+    ...(release.HasReturned && { HasReturned: true }),
     IsNewest: releasesOf(catalog, Stack)[0] === release,
     WayBack: wayBackOf(catalog, release),
     Services: progressOfServices(catalog, release),

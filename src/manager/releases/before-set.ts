@@ -9,7 +9,7 @@ import {
   type ServiceSet,
   type SetName,
 } from '#model/releases/release-spec.ts'
-import { isUnfinished, releasesOf, type Release } from '#model/releases/release.ts'
+import { hasGoneBack, isUnfinished, releasesOf, type Release } from '#model/releases/release.ts'
 import { rollbackSpecOf, servicesInStack, withStopped, type ServiceView } from '#model/service.ts'
 import { isUnproven } from '../orchestrator/specs/rollback-target.ts'
 
@@ -20,7 +20,7 @@ export function presentDependenciesOf(
   name: string,
 ): readonly ServiceDependency[] {
   const { Own, Before } = newest?.Services.find(({ Name }) => Name === name) ?? {}
-  const id = newest?.State === 'went back' ? (Before ?? Own) : (Own ?? Before)
+  const id = newest && hasGoneBack(newest) ? (Before ?? Own) : (Own ?? Before)
   return readReleased(catalog, id)?.Dependencies ?? []
 }
 

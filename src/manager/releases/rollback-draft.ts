@@ -9,7 +9,7 @@ import {
   withTodaysCredentials,
 } from '#model/releases/by-hand.ts'
 import { readReleased } from '#model/releases/release-spec.ts'
-import { releasesOf, servingReleaseOf, type Release } from '#model/releases/release.ts'
+import { hasGoneBack, releasesOf, servingReleaseOf, type Release } from '#model/releases/release.ts'
 import { readSet, type RollbackTarget } from '#model/releases/rollback-target.ts'
 import type { RollbackPlan } from '#model/responses/releases.ts'
 import { dataById, dataByName, shippedPathLabel } from '#model/secrets/data-object.ts'
@@ -47,6 +47,9 @@ export function draftRollback(
     ([name]) => saved?.has(name) ?? true,
   )
 
+  const { Services: entries = [] } = servingReleaseOf(releases) ?? {}
+  const releasedNames = entries.flatMap(({ Name, Own }) => (Own === undefined ? [] : Name))
+
   const own = new Map<string, DraftedService>()
   const undone: RollbackPlan['Undone'][number][] = []
   for (const [Name, { Spec: earlier, Dependencies }] of wanted) {
@@ -55,12 +58,18 @@ export function draftRollback(
     const renewed = withTodaysCredentials(withSecrets(earlier, service), present)
     if (service === undefined) {
       own.set(Name, { Spec: renewed, Dependencies, Action: 'update' })
+      const isRemoved = releasedNames.includes(Name) && !services.some(({ name }) => name === Name)
+      if (isRemoved) undone.push({ Name, Fields: [], IsRemoved: true })
       continue
     }
 
     const { Spec: current, Deploy } = service.body
     const released = lastReleasedOf(catalog, releases, service)
-    const Spec = withOperatorsChoices(renewed, current, released)
+    const Spec = withOperatorsChoices(
+      renewed,
+      current,
+      released !== undefined && hasCountByHand(catalog, releases, current, released),
+    )
     const isChanged = specChanges(current, Spec).length > 0
     const Action = isChanged || Deploy !== undefined ? 'update' : undefined
     own.set(Name, { Spec: isChanged ? Spec : current, Dependencies, ...(Action && { Action }) })
@@ -90,7 +99,7 @@ function lastReleasedOf(
   const candidates = releases.flatMap((release) => {
     const entry = release.Services.find(({ Name }) => Name === name)
     const spec = readReleased(catalog, entry?.Own)?.Spec
-    return spec ? { spec, hasStayed: release.State !== 'went back' } : []
+    return spec ? { spec, hasStayed: !hasGoneBack(release) } : []
   })
 
   // What ran before the stack's first release counts as released.
@@ -106,14 +115,34 @@ function lastReleasedOf(
   return stayed.find((spec) => changedFieldsOf(spec, body.Spec).length === 0) ?? stayed[0]
 }
 
+/** Whether a person has set a service's count. A rollback that has kept such a count does not make it a release's. */
+function hasCountByHand(
+  catalog: CatalogReader,
+  releases: readonly Release[],
+  present: ServiceSpec,
+  released: ServiceSpec,
+): boolean {
+  const count = replicasOfStored(present)
+  const ofDeploys = releases
+    .filter(({ Rollback }) => Rollback === undefined)
+    .flatMap(({ Services, User }) => {
+      const entry = Services.find(({ Name }) => Name === present.Name)
+      // Only its set from before has the earlier files of a deploy of meshd 1.4.
+      return [entry?.Own, User === undefined ? entry?.Before : undefined]
+    })
+    .flatMap((id) => readReleased(catalog, id)?.Spec ?? [])
+  const isDeployed =
+    ofDeploys.length === 0 || ofDeploys.some((spec) => replicasOfStored(spec) === count)
+  return replicasOfStored(released) !== count || !isDeployed
+}
+
 /** Leaves a stop, a count that a person has set, and the count of restarts as they are. */
 function withOperatorsChoices(
   spec: ServiceSpec,
   present: ServiceSpec,
-  released: ServiceSpec | undefined,
+  isCountByHand: boolean,
 ): ServiceSpec {
   const count = replicasOfStored(present)
-  const isCountByHand = released !== undefined && replicasOfStored(released) !== count
   const counted = withStopped(
     withCount(spec, isCountByHand ? count : undefined),
     isStopped(present.Labels),
@@ -122,15 +151,19 @@ function withOperatorsChoices(
   return { ...counted, TaskTemplate: { ...counted.TaskTemplate, ForceUpdate } }
 }
 
-/** By the name of a secret: the id of a version. */
-type Versions = ReadonlyMap<string, string>
+/** A version of a secret. */
+interface Version {
+  readonly name: string
+  readonly id: string
+}
 
-const secretsOf = (specs: readonly ServiceSpec[]): Versions =>
-  new Map(
-    specs
-      .flatMap((spec) => referencesOf(spec.TaskTemplate.ContainerSpec))
-      .flatMap(({ kind, name, id }) => (kind === 'secret' ? [[name, id] as const] : [])),
-  )
+const secretsOf = (specs: readonly ServiceSpec[]): Version[] =>
+  specs
+    .flatMap((spec) => referencesOf(spec.TaskTemplate.ContainerSpec))
+    .filter(({ kind }) => kind === 'secret')
+
+const idIn = (versions: readonly Version[], name: string): string | undefined =>
+  versions.findLast((it) => it.name === name)?.id
 
 /**
  * Returns the function that chooses the secrets of an earlier spec. Configs and shipped files return. So do the
@@ -141,10 +174,10 @@ export function secretsRuleOf(
   stack: string,
   point?: RestorePoint,
 ): (earlier: ServiceSpec, service?: ServiceView) => ServiceSpec {
-  const returning = new Map([
+  const returning = [
     ...changedByLastDeploy(catalog, stack),
     ...secretsOf(Object.values(point?.Specs ?? {})),
-  ])
+  ]
 
   return (earlier, service) => {
     const inUse = secretsOf(service ? [service.body.Spec] : [])
@@ -155,23 +188,30 @@ export function secretsRuleOf(
 
       const exists = (it: string | undefined): boolean =>
         dataById(catalog, kind, it ?? '') !== undefined
-      return { id: [returning.get(name), inUse.get(name), current?.id].find(exists) ?? id }
+      const isOwnRight = returning.some((it) => it.id === id) || (id === current?.id && !point)
+      const choices = [
+        isOwnRight ? id : undefined,
+        idIn(returning, name),
+        idIn(inUse, name),
+        current?.id,
+      ]
+      return { id: choices.find(exists) ?? id }
     })
   }
 }
 
 /** Returns the former versions of the secrets that the last deploy has changed, and that nobody has rotated since. */
-function changedByLastDeploy(catalog: CatalogReader, stack: string): Versions {
+function changedByLastDeploy(catalog: CatalogReader, stack: string): Version[] {
   const last = servingReleaseOf(releasesOf(catalog, stack))
-  if (last === undefined || last.Rollback) return new Map()
+  if (last === undefined || last.Rollback) return []
 
-  const [before, own] = (['Before', 'Own'] as const).map((set) =>
+  const [before = [], own = []] = (['Before', 'Own'] as const).map((set) =>
     secretsOf([...readSet(catalog, last, set).values()].map(({ Spec }) => Spec)),
   )
-  const isChanged = ([name, formerId]: [string, string]): boolean => {
-    const deployed = dataById(catalog, 'secret', own?.get(name) ?? '')
+  const isChanged = ({ name, id: formerId }: Version): boolean => {
+    const deployed = dataById(catalog, 'secret', idIn(own, name) ?? '')
     if (deployed === undefined || deployed.id === formerId) return false
     return (dataByName(catalog, 'secret', name)?.body.Revision ?? 0) <= deployed.body.Revision
   }
-  return new Map([...(before ?? [])].filter(isChanged))
+  return before.filter(isChanged)
 }

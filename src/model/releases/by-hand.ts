@@ -145,7 +145,14 @@ export function noteChangeByHand(
   }
   const Services = release.Services.map((it) => (it === entry ? { ...entry, ByHand } : it))
   const isDecided = release.State === 'paused' && ByHand.IsKept && entry.Outcome === 'paused'
-  return [putRelease(catalog, { ...release, Services, ...(isDecided && { State: 'failed' }) })]
+  const Cause = {
+    Code: 'by-hand',
+    Reason: `${before.name} was changed by hand`,
+    Service: before.name,
+  } as const
+  return [
+    putRelease(catalog, { ...release, Services, ...(isDecided && { State: 'failed', Cause }) }),
+  ]
 }
 
 const versionIdsOf = ({ TaskTemplate }: ServiceSpec): string[] =>

@@ -87,6 +87,8 @@ export interface Release {
   readonly State: ReleaseState
   readonly Cause?: ReleaseCause
   readonly EndedAtMs?: number
+  /** It has `failed`, because what ran before it is back and fails too. */
+  readonly HasReturned?: true
   /** Present if it is a rollback. `To` is the number that a person has named. */
   readonly Rollback?: { readonly To?: number; readonly HasData?: true }
   /** `--compat swarm`: each service follows its own `failure_action`, and nothing goes back as a whole. */
@@ -123,6 +125,10 @@ export const isGoingOn = ({ State }: Pick<Release, 'State'>): boolean =>
 /** Whether a later release would replace this one. */
 export const isUnfinished = (release: Pick<Release, 'State'>): boolean =>
   isGoingOn(release) || release.State === 'paused'
+
+/** Whether a release has given its services their former specs again. */
+export const hasGoneBack = ({ State, HasReturned }: Release): boolean =>
+  State === 'went back' || HasReturned === true
 
 /** Whether a release gives a service a spec when its turn comes. */
 export const hasTurn = ({ Action, ByHand }: ReleaseEntry): boolean =>
@@ -171,7 +177,7 @@ export const activeReleasesOf = (catalog: CatalogReader): Release[] =>
  * @param releases - Those of one stack, the newest first.
  */
 export const servingReleaseOf = (releases: readonly Release[]): Release | undefined =>
-  releases.find(({ State }) => !['going back', 'went back', 'replaced'].includes(State))
+  releases.find((it) => !hasGoneBack(it) && it.State !== 'going back' && it.State !== 'replaced')
 
 /** Builds the change that stores a release. It is refused if another write of it comes first. */
 export function putRelease(catalog: CatalogReader, release: Release): Change {

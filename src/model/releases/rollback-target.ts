@@ -112,6 +112,13 @@ const idsOf = ({ Services }: Release, set: SetName): string =>
 
 /** Returns the number of the release that has succeeded with exactly what ran before this one, if that is kept. */
 export function wayBackOf(catalog: CatalogReader, release: Release): number | undefined {
+  if (release.HasReturned) {
+    // What ran before it fails too, so the way leads further back.
+    const earlier = releasesOf(catalog, release.Stack).filter((it) => it.Number < release.Number)
+    const serving = servingReleaseOf(earlier)
+    return serving && !serving.Rollback ? wayBackOf(catalog, serving) : undefined
+  }
+
   const before = idsOf(release, 'Before')
   return releasesOf(catalog, release.Stack).find(
     (it) => it.Number < release.Number && it.State === 'succeeded' && idsOf(it, 'Own') === before,

@@ -33,6 +33,16 @@ export function findWayBack(catalog: CatalogReader, owner: string): WayBack | un
   return point && { point, sparedUntilMs: endedAtMs + sparedMs }
 }
 
+/** Finds the restore point from before the last release that has succeeded. Failed hot fixes make later ones. */
+export function findPointBeforeServing(
+  catalog: CatalogReader,
+  stack: string,
+): RestorePoint | undefined {
+  const release = releasesOf(catalog, stack).find(({ State }) => State === 'succeeded')
+  if (release === undefined || release.Rollback) return undefined
+  return findRestorePointFor(catalog, { kind: 'found', release, set: 'Before' })
+}
+
 /**
  * Finds the first of the releases that have failed in a row before a restore point was made, with its own restore
  * point. The later one may have what such a release did to the data.

@@ -81,7 +81,8 @@ export interface ServiceProgressReport extends Pick<ReleaseEntry, 'Name' | 'Acti
 }
 
 /** A release as the command sees it that waits for it. */
-export interface ReleaseProgress extends ReleaseSummary, Pick<Release, 'IsFinishing'> {
+export interface ReleaseProgress
+  extends ReleaseSummary, Pick<Release, 'IsFinishing' | 'HasReturned'> {
   readonly IsNewest: boolean
   /** The number of the release whose own set is what ran before this one. */
   readonly WayBack?: number | undefined
@@ -104,7 +105,11 @@ export interface RollbackPlan {
   /** The names of the services that would stop. */
   readonly Stopped: readonly string[]
   /** The changes by hand that it would undo. */
-  readonly Undone: readonly { readonly Name: string; readonly Fields: readonly string[] }[]
+  readonly Undone: readonly {
+    readonly Name: string
+    readonly Fields: readonly string[]
+    readonly IsRemoved?: true
+  }[]
   /** The restore point that it takes, or without `HasData` the one that `--data` would take with these specs. */
   readonly RestorePoint?: RestorePointReport
   /** The command that returns these specs with that restore point. Absent if no command does. */

@@ -64,8 +64,8 @@ function stepOf(
 export const describeEndangeredData = (steps: readonly RollbackStep[]): string[] =>
   steps
     .filter(({ endangersData }) => endangersData)
-    .map(({ service }) => {
-      const warning = `${service.Spec.Name} writes data, which is not rolled back; its earlier image or secrets may not work with that data`
+    .map(({ service, target }) => {
+      const warning = `${target.Name} writes data, which is not rolled back; its earlier image or secrets may not work with that data`
       const paths = listOf(namedAnonymousMountsOf(service).map(({ Target }) => Target))
       return paths === ''
         ? warning
@@ -102,11 +102,30 @@ export function describeStackRollback(
     ...started.map(({ Name }) => `bring back service ${Name}`),
     ...plan.Stopped.map((name) => `stop service ${name}, which was created since`),
   ]
-  return { lines, dangers: describeEndangeredData(steps) }
+
+  // A renamed service returns to the data of the one that has its place now.
+  const renamed = started.flatMap((spec) => {
+    const successor = serving.find(
+      ({ Spec }) => plan.Stopped.includes(Spec.Name) && sharesWrittenData(Spec, spec),
+    )
+    return successor ? stepOf(successor, spec, networks) : []
+  })
+  return { lines, dangers: describeEndangeredData([...steps, ...renamed]) }
+}
+
+function sharesWrittenData(...specs: [ServiceSpec, ServiceSpec]): boolean {
+  const [one = [], other = []] = specs.map((spec) => classifyMounts(spec).filter(writesData))
+  return one.some(({ source }) => other.some((it) => it.source === source))
 }
 
 /** Words a change by hand that a rollback would undo. */
-export const describeUndoing = ({ Name, Fields }: RollbackPlan['Undone'][number]): string =>
-  Fields.length === 0
+export function describeUndoing({
+  Name,
+  Fields,
+  IsRemoved,
+}: RollbackPlan['Undone'][number]): string {
+  if (IsRemoved) return `${Name} was removed by hand, and would return`
+  return Fields.length === 0
     ? `${Name} was created by hand, and would stop`
     : `${listOf(Fields)} of ${Name} ${Fields.length === 1 ? 'was' : 'were'} changed by hand, and would be undone`
+}

@@ -93,6 +93,11 @@ export async function reportOutcome(
     () => causeError(release),
     toCommandError,
   )
+  if (release.HasReturned) {
+    const command = rollbackCommand(stack, { To: release.WayBack })
+    const hint = `what ran before this deploy fails too; \`${command}\` goes further back`
+    throw new CommandError(failure.exitCode, { ...failure.text, hint })
+  }
   const changesService = services.some((it) => it.part?.Action === 'update' && !isJobOf(it))
   throw release.State === 'went back' && changesService ? returnedError(failure, release) : failure
 }

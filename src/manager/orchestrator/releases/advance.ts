@@ -71,6 +71,7 @@ export function advanceReleases(changeSet: ChangeSet): void {
     if (pass.release.State === 'deploying') deploy(pass)
 
     const ended = pass.release.State === 'going back' ? endOfGoingBack(pass) : null
+    if (ended === 'failed') pass.update({ ...pass.release, HasReturned: true })
     if (ended !== null) pass.end(ended, pass.release.Cause)
 
     if (pass.release.State !== 'succeeded') continue

@@ -1,6 +1,12 @@
 // The steps of a pass that concern restore points.
 import type { Observed } from '#model/observed.ts'
-import { findEarlierFailure, findWayBack, isOnFullDisk } from '#model/releases/way-back.ts'
+import { releasesOf } from '#model/releases/release.ts'
+import {
+  findEarlierFailure,
+  findPointBeforeServing,
+  findWayBack,
+  isOnFullDisk,
+} from '#model/releases/way-back.ts'
 import {
   isInPlace,
   homesOf,
@@ -56,7 +62,11 @@ function isObsolete(changeSet: ChangeSet, point: RestorePoint): boolean {
   const ageMs = changeSet.nowMs - (point.FinishedAtMs ?? point.StepAtMs)
   if (ageMs >= restorePointRetentionMs) return true
   if (point.Phase !== 'ready') return false
-  if (!Object.keys(point.Specs).some((id) => changeSet.service(id))) return true
+
+  // A release may have renamed all services. A stack that is removed loses its releases.
+  const hasServices = Object.keys(point.Specs).some((id) => changeSet.service(id))
+  const releases = hasServices ? [] : releasesOf(changeSet.catalog, point.Stack ?? '')
+  if (!hasServices && !releases.some((it) => it.RestorePoint === point.Id)) return true
   return point.Volumes.some(({ ID, Home }) => changeSet.volumes.get(ID)?.home !== Home)
 }
 
@@ -78,8 +88,12 @@ function removeSurplus(changeSet: ChangeSet): void {
     if (ready.length <= maxRestorePoints && cramped.length === 0) continue
 
     const target = findWayBack(catalog, owner)
-    const beforeFailures = target && findEarlierFailure(catalog, target.point)?.point
-    const needed = ready.filter(([, it]) => it.Id === target?.point.Id || it === beforeFailures)
+    const neededIds = [
+      target?.point,
+      target && findEarlierFailure(catalog, target.point)?.point,
+      findPointBeforeServing(catalog, owner),
+    ].map((point) => point?.Id)
+    const needed = ready.filter(([, { Id }]) => neededIds.includes(Id))
     const others = ready.filter((it) => !needed.includes(it))
     const surplus = others.slice(maxRestorePoints - Math.max(needed.length, 1))
     for (const [id] of surplus) changeSet.replaceRestorePoint(id, null)

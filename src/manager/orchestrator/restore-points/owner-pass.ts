@@ -39,7 +39,7 @@ export class OwnerPass {
   hasLasted(limitMs: number): boolean {
     const { nowMs, leadsSinceMs } = this.changeSet
     const { StepAtMs } = this.point
-    const sinceMs = StepAtMs > nowMs ? leadsSinceMs : Math.max(StepAtMs, leadsSinceMs)
+    const sinceMs = isInFuture(StepAtMs, nowMs) ? leadsSinceMs : Math.max(StepAtMs, leadsSinceMs)
     if (nowMs - sinceMs >= limitMs) return true
     this.changeSet.requeueAt(null, sinceMs + limitMs)
     return false

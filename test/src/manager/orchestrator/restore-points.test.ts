@@ -9,7 +9,7 @@ import {
 import { dependsOnLabel } from '#model/dependencies.ts'
 import { findEarlierFailure, findWayBack } from '#model/releases/way-back.ts'
 import { withStopped } from '#model/service.ts'
-import { restorePointOf, restorePointsOf } from '#model/volumes/restore-point.ts'
+import { restorePointOf, restorePointsOf, storeRestorePoint } from '#model/volumes/restore-point.ts'
 import { isHeld, updateVolume, volumesOf } from '#model/volumes/volume.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { volumeMount } from '../homes/home-cluster.ts'
@@ -494,4 +494,41 @@ test('the deploy that excludes a volume does not copy it', () => {
     shop.point.Volumes.map(({ Name }) => Name),
     ['uploads'],
   )
+})
+
+test('failed hot fixes do not push out the restore point from before the wrong release', () => {
+  const shop = new Shop()
+  const [beforeWrong] = ['wrong', 'bad', 'bad2', 'bad', 'bad2'].map((web) => {
+    shop.startRelease({ web })
+    shop.converge()
+    shop.answer()
+    shop.wait(10_000)
+    return shop.point.Id
+  })
+  assert.ok(idsOf(shop).includes(beforeWrong ?? ''))
+  assert.equal(idsOf(shop).length, 3)
+})
+
+test('a restore point stays when its release has renamed every service', () => {
+  const shop = new Shop()
+  shop.removeService('db')
+  shop.startRelease({ site: { ...shop.specWith('web', 'v2'), Name: 'site' } }, { Pruned: ['web'] })
+  for (let round = 0; round < 3; round++) {
+    shop.answer()
+    shop.wait(10_000)
+  }
+  assert.deepEqual(
+    [shop.newest.State, shop.started, shop.point.Phase],
+    ['succeeded', ['site v2'], 'ready'],
+  )
+})
+
+test('a restore point that a manager with a faster clock has begun gets its time', () => {
+  const shop = new Shop()
+  shop.wait(3_600_000)
+  shop.submit({ web: 'v2' }, { RestorePoint: 'required' })
+  const begun = { ...shop.point, StepAtMs: shop.nowMs + 100 }
+  shop.apply([storeRestorePoint(shop.catalog, 'shop', begun) ?? assert.fail()])
+  shop.converge()
+  assert.equal(shop.point.Phase, 'copying')
 })

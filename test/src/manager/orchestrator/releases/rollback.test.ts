@@ -1,6 +1,8 @@
 // A rollback is the deploy of an earlier state, with what must stay as it is today.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { draftRollback } from '#manager/releases/rollback-draft.ts'
+import { findRollbackTarget, wayBackOf } from '#model/releases/rollback-target.ts'
 import { dataById, dataByName, shippedPathLabel } from '#model/secrets/data-object.ts'
 import { copyBlobsOf, formatStoredCopy } from '#model/secrets/stored-copy.ts'
 import { withStopped } from '#model/service.ts'
@@ -238,4 +240,45 @@ test('a version that no release has taken goes after an hour', () => {
   assert.ok(dataById(app.catalog, 'secret', SecretID))
   app.wait(60_000)
   assert.equal(dataById(app.catalog, 'secret', SecretID), undefined)
+})
+
+test('a hot fix that goes back to a crashing release leaves the way back as it was', () => {
+  const app = new App()
+  app.succeed({ api: 'wrong' })
+  app.failingImages.add('wrong')
+  app.report(app.tasksOf('api').at(-1) ?? assert.fail(), 'failed')
+  app.deployFiles({ api: 'bad' })
+  assert.deepEqual([app.newest.State, wayBackOf(app.catalog, app.newest)], ['failed', 1])
+
+  app.rollBackCode()
+  assert.deepEqual([app.outcome, app.apps], ['succeeded', ['api v1', 'worker v1']])
+})
+
+test('a count by hand outlasts a second rollback', () => {
+  const app = new App()
+  for (const api of ['v2', 'v3']) app.succeed({ api })
+  app.scale('api', 3)
+  app.rollBackCode()
+  app.rollBackCode(1)
+  assert.deepEqual([app.service('api').template.image, app.replicasOf('api')], ['v1', 3])
+})
+
+test('a return to the release that was rolled back has its secret again', () => {
+  const { app, deployWith } = appWithSecret()
+  const second = deployWith('second', 'v2')
+  settle(app)
+  const { Number } = app.newest
+  app.rollBackCode()
+  app.rollBackCode(Number)
+  assert.equal(app.secretOf('api'), second)
+})
+
+test('the return of a service that a person has removed undoes a change by hand', () => {
+  const app = new App()
+  app.succeed({ api: 'v2' })
+  app.removeService('worker')
+  const target = findRollbackTarget(app.catalog, 'shop', {})
+  assert.ok(target.kind === 'found')
+  const { undone } = draftRollback(app.catalog, target, { point: undefined, nowMs: app.nowMs })
+  assert.deepEqual(undone, [{ Name: 'worker', Fields: [], IsRemoved: true }])
 })
