@@ -1,5 +1,5 @@
 // Follows moves, restores and drains until they end, and shows their progress.
-import { asData, withRemedy } from '#mesh/base/mesh-error.ts'
+import { withRemedy } from '#mesh/base/mesh-error.ts'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { quoteTaskError, readNodeError } from '#model/node-errors.ts'
 import { awaitsUndo } from '#model/remedies.ts'
@@ -183,7 +183,8 @@ export async function waitForDrainedVolumes(session: Session, nodeId: string): P
         Problems.find(({ Severity }) => Severity === 'error')?.Remedy ??
           `meshctl volume move ${Name} NODE`,
       )
-      io.err(`warning: volume ${Name} stays on ${Home}: ${asData(NotMoved)}; ${effect}\n`)
+      // The leader has quoted what a node wrote in the reason, so a remedy in it is meshd's own.
+      io.err(`warning: volume ${Name} stays on ${Home}: ${NotMoved}; ${effect}\n`)
     }
   }
 

@@ -95,6 +95,17 @@ test('a drain waits for the leader, and warns of a volume that stays', async () 
   assert.match(err, /^warning: volume v1 stays on n2: it is too large; a task of db waits for it/)
 })
 
+const fail = (body: Volume): Volume => ({ ...body, Drain: { Reason: 'x writes (try: stop it)' } })
+
+test("a drain's warning keeps the remedy of a failed move", async () => {
+  await using cluster = await VolumeCluster.start()
+  cluster.addHome(1, 'v1', ['db'])
+  await succeeded(cluster.createService('db', 'v1'))
+  const args = ['node', 'update', '--availability', 'drain', 'n2']
+  const { err } = await succeeded(runUntil(cluster, args, /^n2/, fail))
+  assert.match(err, /stays on n2: x writes \(try: stop it\);/)
+})
+
 test('a drain names the replica that it waits for, and its command fails after ten minutes', async () => {
   await using cluster = await VolumeCluster.start()
   cluster.addHome(1, 'v1', ['db'])
