@@ -10,6 +10,7 @@ import { isStopped } from './labels/service-labels.ts'
 import { publishPorts } from './published-ports.ts'
 import { repositoryOf } from './formats/image-reference.ts'
 import { afterRollback } from './service-deploy.ts'
+import { withPresentColocation } from './volumes/colocation.ts'
 
 /** The service after the rollback with its claims, or the reason why it is not possible. */
 export type RollbackResult =
@@ -39,14 +40,16 @@ export interface RollbackRequest {
 }
 
 /**
- * Restores the previous spec of a service, which stays running or stopped as it is. It fails if another
- * service has taken one of its ports, or if one of its networks was removed.
+ * Restores the previous spec of a service, which stays running, stopped or co-located as it is. It fails if
+ * another service has taken one of its ports, or if one of its networks was removed.
  */
 export function rollBack(service: Service, request: RollbackRequest): RollbackResult {
   const { PreviousSpec: _a, UpdateStatus: _b, Amendment: _c, Stable, Deploy, ...rest } = service
   const [previous, PreviousSpec] = specsAfterRollback(service, request)
-  const spec = request.target ?? (previous && withStopped(previous, isStopped(service.Spec.Labels)))
-  if (spec === undefined) return refused('there is no previous spec')
+  const earlier =
+    request.target ?? (previous && withStopped(previous, isStopped(service.Spec.Labels)))
+  if (earlier === undefined) return refused('there is no previous spec')
+  const spec = withPresentColocation(earlier, service.Spec)
   const { id, catalog, random, status, freedPorts = [] } = request
   const obstacle = findRollbackObstacle(catalog, spec)
   if (obstacle !== null) return refused(obstacle)
@@ -84,8 +87,10 @@ export function rollBack(service: Service, request: RollbackRequest): RollbackRe
 }
 
 /** Returns the spec to which an operator's rollback returns, or undefined if there is none. */
-export const manualRollbackSpecOf = (service: Service): ServiceSpec | undefined =>
-  specsAfterRollback(service, { isManual: true })[0]
+export function manualRollbackSpecOf(service: Service): ServiceSpec | undefined {
+  const [earlier] = specsAfterRollback(service, { isManual: true })
+  return earlier && withPresentColocation(earlier, service.Spec)
+}
 
 /** Returns the current and the previous spec that a service has after a rollback. */
 function specsAfterRollback(

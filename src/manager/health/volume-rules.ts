@@ -25,7 +25,7 @@ import { isCacheOfImage } from '#model/anonymous-volumes.ts'
 import { howToKeep, howToLabel } from '#model/volumes/mount-hints.ts'
 import { isKeptFolder } from '#model/volumes/kept-folders.ts'
 import { membersOf } from '#model/volumes/members.ts'
-import { reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
+import { copiesOf, reportVolumes, type VolumeReport } from '#model/volumes/report.ts'
 import { findImmovable, groupOf } from '#model/volumes/transfer-groups.ts'
 import { servicesOfVolume } from '#model/volumes/users.ts'
 import { findDataFault, volumesNamed, volumesOf } from '#model/volumes/volume.ts'
@@ -119,7 +119,8 @@ const volumesWithOtherOptions = (view: ClusterView): Finding[] =>
     .map(({ text, remedy = '' }) => ({ severity: 'warning', nodes: [], what: text, hint: remedy }))
 
 /** Finds the services of a stack whose replicas should share their data, and still have the placement of 1.4. */
-function replicasWithoutHome({ catalog }: ClusterView): Finding[] {
+function replicasWithoutHome(view: ClusterView): Finding[] {
+  const { catalog } = view
   if (clusterOf(catalog)?.keepsVolumes === false) return []
   const deployed = activeServicesOf(catalog).filter(
     ({ body: { Spec, OneOff } }) =>
@@ -135,14 +136,30 @@ function replicasWithoutHome({ catalog }: ClusterView): Finding[] {
 
       const tasks = tasksOfService(catalog, id).filter(({ isRunnable }) => isRunnable)
       const names = tasks.flatMap(({ node }) => nodeById(catalog, node ?? '')?.name ?? [])
-      const nodes = [...new Set(names)].sort()
-      const what = `the replicas of ${name} have no home for ${mount.source}, so each node has files of its own`
-      const join = howToJoin(mount.source)
-      const hint =
-        nodes.length > 1 ? join : `deploy its stack again; if this finding stays, ${join}`
-      return [{ severity: 'warning', nodes, what, hint }]
+      const filled = copiesOf(view, mount.source).filter(({ record }) => record.hasData)
+      const nodes = [...new Set([...names, ...filled.map(({ node }) => node.name)])].sort()
+      return [describeMissingHome(name, mount, nodes)]
     })
   })
+}
+
+/** @param nodes - Those that run a replica, or report files. No node reports a folder without a home. */
+function describeMissingHome(
+  service: string,
+  { source, isBind }: ClassifiedMount,
+  nodes: string[],
+): Finding {
+  const fact = `the replicas of ${service} have no home for ${source}`
+  if (nodes.length > 1) {
+    const what = `${fact}, so each node has files of its own`
+    return { severity: 'warning', nodes, what, hint: howToJoin(source) }
+  }
+
+  const what = `${fact}, so a replica on another node would not have its files`
+  const hint = isBind
+    ? `if other nodes have files in ${source}, move them to the node of the replicas; then deploy its stack again`
+    : `deploy its stack again; if this finding stays, ${howToJoin(source)}`
+  return { severity: 'warning', nodes, what, hint }
 }
 
 /** Most folders that the note about their other copies names. */
@@ -157,7 +174,7 @@ function noteCopiedFolders(view: ClusterView): string[] {
     }
     const nodes = listOf(others.map(({ Node }) => Node))
     const target = usesByName(view.catalog).get(Name)?.[0]?.mount.target ?? ''
-    return `${Name} keeps ${listOf(Services)} on ${Home}, but has files on ${nodes} too; if every node has the same data, ${howToLabel('mesh.volume.shared', target)}`
+    return `${Name} keeps ${listOf(Services)} on ${Home}, but has files on ${nodes} too; move those that it needs to ${Home}, or if every node has the same data, ${howToLabel('mesh.volume.shared', target)}`
   })
   const more = copied.length - maxNotedFolders
   if (more <= 0) return copied

@@ -224,7 +224,7 @@ function checkShared(store: HomeStore, volume: VolumeView, node: NodeView): Filt
 /**
  * Returns the checks that keep further replicas off the home of the first replica's volume, where
  * they would write to its data. They run there only if the service has no other node, or if they
- * are co-located, or were so before a rollback.
+ * are co-located, or were so before their label was removed.
  */
 function avoidHomes(
   store: HomeStore,

@@ -16,6 +16,7 @@ import { dataById, dataByName, shippedPathLabel } from '#model/secrets/data-obje
 import { mapReferences, referencesOf } from '#model/secrets/data-reference.ts'
 import { servicesInStack, withStopped, type ServiceView } from '#model/service.ts'
 import { specChanges } from '#model/spec-changes.ts'
+import { withPresentColocation } from '#model/volumes/colocation.ts'
 import type { RestorePoint } from '#model/volumes/restore-point.ts'
 import { beforeSetOf } from './before-set.ts'
 import type { DraftedService, ReleaseDraft } from './store-release.ts'
@@ -52,7 +53,9 @@ export function draftRollback(
 
   const own = new Map<string, DraftedService>()
   const undone: RollbackPlan['Undone'][number][] = []
-  for (const [Name, { Spec: earlier, Dependencies }] of wanted) {
+  for (const [Name, { Spec: stored, Dependencies }] of wanted) {
+    const existing = services.find(({ name }) => name === Name)
+    const earlier = existing ? withPresentColocation(stored, existing.body.Spec) : stored
     const service = serving.get(Name)
     const present = [service ?? [], ...serving.values()].flat().map(({ body }) => body.Spec)
     const renewed = withTodaysCredentials(withSecrets(earlier, service), present)

@@ -6,7 +6,7 @@ import type { ClusterView } from '../observed.ts'
 import { serviceByName, type ServiceView } from '../service.ts'
 import { effectiveSpecOf, mountAt } from '../anonymous-volumes.ts'
 import { howToAllowReplicas } from '../volumes/mount-hints.ts'
-import { classifyMounts, writesData } from '../volumes/mounts.ts'
+import { classifyMounts, colocatedSourcesOf, writesData } from '../volumes/mounts.ts'
 import { findOwnVolume, isOnSharedStorage, volumesNamed } from '../volumes/volume.ts'
 import { findUnsatisfied } from '../cluster/constraint.ts'
 import { cleanPath } from '../formats/posix-path.ts'
@@ -51,8 +51,11 @@ function replicaRisks(view: ClusterView, current: ServiceView, spec: ServiceSpec
     const own = findOwnVolume(volumesNamed(view.catalog, source), spec.Name)
     if (!own?.home || isOnSharedStorage(own.body)) return []
     // Replicas on one node share its volumes and folders, but no anonymous volume.
-    const isNamed = Boolean(mountAt(spec.TaskTemplate, cleanPath(target))?.Source)
-    if (isNamed && nodes.every(({ id }) => id === own.home)) return []
+    const written = mountAt(spec.TaskTemplate, cleanPath(target))?.Source
+    if (written && nodes.every(({ id }) => id === own.home)) return []
+    // Co-located replicas that were scaled down by hand have shared it before.
+    const wasShared = colocatedSourcesOf(current.body.Spec).includes(written ?? '')
+    if (mount.isColocated && wasShared) return []
 
     const home = nodeById(view.catalog, own.home)?.name ?? 'another node'
     const data = `the data in ${target} (${source} on ${home})`

@@ -1,6 +1,7 @@
 // Finds the volumes and folders that the replicas of a stack's service must share, as they do under Compose.
 // Such replicas are co-located: they all run on the home of that data.
 import { isInCacheFolder } from '../data-paths.ts'
+import { hasChosen } from '../deploy-notes.ts'
 import type { ServiceSpec } from '../docker.ts'
 import { routeLabel } from '../edge/read/mesh-route.ts'
 import { readTraefikLabels } from '../edge/read/traefik/labels.ts'
@@ -41,18 +42,26 @@ export const liesIn = (mount: ClassifiedMount, outer: ClassifiedMount): boolean 
 
 /**
  * Lists the mounts that a service's replicas should share: those that a site or a single replica writes
- * to. Replicas of a database that only write their own volume are never put on one folder.
+ * to, and those that they share already. There are none if the service writes any other local data:
+ * on one node its replicas would share that too, and they may be those of a database.
  *
  * @param stack - The specs of all services of its stack.
+ * @param known - The sources that its replicas share already.
  */
-export function mountsToColocate(spec: ServiceSpec, stack: readonly ServiceSpec[]): WrittenMount[] {
+export function mountsToColocate(
+  spec: ServiceSpec,
+  stack: readonly ServiceSpec[],
+  known: readonly string[] = [],
+): WrittenMount[] {
   const own = mayColocate(spec) ? localMountsOf(spec).filter(isNoCache) : []
   if (own.length === 0) return []
   const written = stack
     .filter((other) => hasOneReplica(other) || (mayColocate(other) && hasHttpRoute(other)))
     .flatMap(localMountsOf)
     .filter((mount) => writesData(mount) && isNoCache(mount))
-  return own.filter((mount) => written.some((outer) => liesIn(mount, outer)))
+  const isShared = (mount: WrittenMount): boolean =>
+    known.includes(mount.template) || written.some((outer) => liesIn(mount, outer))
+  return own.filter(writesData).every(isShared) ? own.filter(isShared) : []
 }
 
 const isNoCache = ({ target }: ClassifiedMount): boolean => !isInCacheFolder(cleanPath(target))
@@ -70,9 +79,13 @@ function mayColocate(spec: ServiceSpec): boolean {
     (TaskTemplate.Placement?.MaxReplicas || Infinity) >= mode.replicas &&
     !hasHostPort &&
     !TaskTemplate.Networks?.some(({ Target }) => Target === 'host') &&
-    !classifyMounts(spec).some(({ isPerSlot }) => isPerSlot)
+    !classifyMounts(spec).some((mount) => mount.isPerSlot || writesPerNode(mount))
   )
 }
+
+/** Whether a mount is local data whose name depends on the node. */
+const writesPerNode = (mount: ClassifiedMount): boolean =>
+  writesData(mount) && isNoCache(mount) && mount.class !== 'shared' && mount.source.includes('{{')
 
 /** Whether the labels of a service declare an HTTP route. Traefik's built-in rule names no site. */
 function hasHttpRoute({ Name: name, Labels: labels = {} }: ServiceSpec): boolean {
@@ -94,6 +107,20 @@ export function withColocated(spec: ServiceSpec, sources: readonly string[]): Se
   if (sources.length === 0) return former === undefined ? spec : { ...spec, Labels }
   const listed = JSON.stringify([...new Set(sources)].sort())
   return { ...spec, Labels: { ...Labels, [colocatedLabel]: listed } }
+}
+
+/**
+ * Returns an earlier spec whose replicas go on sharing what they share now, unless that spec demands
+ * otherwise. Without the label, a drain would move one replica, and start the others without their files.
+ */
+export function withPresentColocation(earlier: ServiceSpec, present: ServiceSpec): ServiceSpec {
+  const known = colocatedSourcesOf(present)
+  if (known.length === 0 || hasChosen(earlier, 'swarm')) return earlier
+  const own = colocatedSourcesOf(earlier)
+  const carried = mountsToColocate(earlier, [earlier], [...own, ...known])
+    .map(({ template }) => template)
+    .filter((source) => known.includes(source) && !own.includes(source))
+  return carried.length === 0 ? earlier : withColocated(earlier, [...own, ...carried])
 }
 
 /** Returns how many tasks of a service run on the home of its data. */

@@ -33,7 +33,7 @@ export interface Volume extends OperationFields {
   readonly Services: readonly string[]
   /** The ids of the existing services that have run a task on it. Absent until a leader notes that. */
   readonly StartedServices?: readonly string[]
-  /** The ids of the services whose replicas have shared it. A rollback drives none of them off the home. */
+  /** The ids of the services whose replicas have shared it. Removing their label drives none of them off the home. */
   readonly ColocatedServices?: readonly string[]
   /** By service id: the slot of the replica that has the volume, if that is not slot 1. */
   readonly Slots?: Readonly<Record<string, number>>

@@ -31,9 +31,10 @@ const specOf = (deployed: readonly PresentService[], { Name }: ServiceSpec) =>
 
 /** Lists the mounts that a service should share, and does not share yet. */
 function addedMountsOf(spec: ServiceSpec, stack: Stack, deployed: readonly PresentService[]) {
-  const known = colocatedSourcesOf(specOf(deployed, spec) ?? spec)
+  const present = specOf(deployed, spec)
+  const known = present === undefined ? [] : colocatedSourcesOf(present)
   const specs = stack.services.map((it) => it.spec)
-  const wanted = stack.isSwarmCompatible ? [] : mountsToColocate(spec, specs)
+  const wanted = stack.isSwarmCompatible ? [] : mountsToColocate(spec, specs, known)
   return {
     wanted: wanted.map(({ template }) => template),
     added: wanted.filter(({ template }) => !known.includes(template)),
@@ -83,6 +84,7 @@ function isSplit(
     const running = own.filter(({ DesiredState }) => DesiredState === 'running')
     return (running.length > 0 ? running : own).flatMap(({ NodeID }) => NodeID ?? [])
   })
+  // No node reports a folder without a home, so only the tasks tell of that.
   const nodesOfData = volumes
     .filter(({ Name }) => Name === mount.source)
     .flatMap(({ HomeID, Copies }) => [

@@ -16,7 +16,8 @@ const replicas = (deploy: object = {}, volume = 'up:/up') => ({
 })
 const site = (deploy: object = {}, volume?: string) =>
   replicas({ labels: route, ...deploy }, volume)
-const fileOf = (services: object): string => JSON.stringify({ services, volumes: { up: {} } })
+const fileOf = (services: object): string =>
+  JSON.stringify({ services, volumes: { up: {}, data: {} } })
 const nowhere: DataPlaces = { tasks: [], volumes: [] }
 
 /** Returns the names of the services whose replicas are co-located. */
@@ -62,6 +63,31 @@ test('other replicas spread', () => {
   }
   const forSwarm = stackOf(load(fileOf({ a: site() }), { isSwarmCompatible: true }))
   assert.equal(colocatedIn(withColocation(forSwarm, [], nowhere)), '')
+})
+
+test('replicas that also write data of their own are not co-located', () => {
+  const a = replicas({ replicas: 1 })
+  const withMount = (mount: unknown) => ({ ...replicas(), volumes: ['up:/up:ro', mount] })
+  const perNode = { type: 'bind', source: '/srv/{{.Node.ID}}', target: '/data' }
+  for (const mount of ['data:/data', '/srv/db:/data', perNode]) {
+    assert.equal(colocatedOf({ a, db: withMount(mount) }), '', JSON.stringify(mount))
+  }
+  for (const mount of ['data:/data:ro', 'data:/var/log/nginx']) {
+    assert.equal(colocatedOf({ a, proxy: withMount(mount) }), 's_proxy', mount)
+  }
+})
+
+test('replicas stay co-located without their route, until the file demands otherwise', () => {
+  const first = withColocation(stackOf(load(fileOf({ a: site() }))), [], nowhere)
+  const deployed = first.services.map(({ spec }) => ({ ID: spec.Name, Spec: spec }))
+  const next = (a: object, isSwarmCompatible = false): string =>
+    colocatedIn(withColocation(stackOf(load(fileOf({ a }), { isSwarmCompatible })), deployed, null))
+
+  assert.equal(next(replicas()), 's_a')
+  assert.equal(next(replicas(), true), '')
+  assert.equal(next(replicas({ placement: { max_replicas_per_node: 1 } })), '')
+  assert.equal(next(replicas({ labels: { 'mesh.volume.cache': '/up' } })), '')
+  assert.equal(next({ ...replicas(), volumes: ['up:/up', 'data:/data'] }), '')
 })
 
 const placesOf = (ofTasks: string[], ofData: string[]): DataPlaces => {

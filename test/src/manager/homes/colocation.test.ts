@@ -5,11 +5,12 @@ import { volumesCheck } from '#manager/health/volume-rules.ts'
 import { findDataRisks } from '#model/access/data-risks.ts'
 import type { Mount } from '#model/container-spec.ts'
 import type { Examination } from '#model/diagnosis/observations.ts'
-import { namespaceLabel } from '#model/docker.ts'
+import { namespaceLabel, type ServiceSpec } from '#model/docker.ts'
+import { manualRollbackSpecOf, rollBack } from '#model/rollback.ts'
 import { deployLabel } from '#model/service.ts'
-import { colocatedLabel } from '#model/volumes/mounts.ts'
+import { colocatedLabel, colocatedSourcesOf } from '#model/volumes/mounts.ts'
 import { transfersOf } from '#model/volumes/transfer-groups.ts'
-import { HomeCluster, statefulSpec, volumeMount } from './home-cluster.ts'
+import { HomeCluster, statefulSpec, volumeMount, type StatefulOptions } from './home-cluster.ts'
 
 const sharing = (...sources: string[]) => ({ [colocatedLabel]: JSON.stringify(sources) })
 
@@ -49,7 +50,7 @@ test('replicas that only read run on the home of the writer', () => {
   assertAllAtHome(cluster, 'proxy', 3)
 })
 
-test('running replicas on one node get their home there, and stay through a rollback of the label', () => {
+test('running replicas on one node get their home there, and stay through a removal of the label', () => {
   const cluster = new HomeCluster()
   for (const node of ['a', 'c']) cluster.setAvailability(node, 'pause')
   cluster.deploy('web', { replicas: 3 })
@@ -65,6 +66,38 @@ test('running replicas on one node get their home there, and stay through a roll
   cluster.patchSpec('web', { Labels: {} })
   cluster.redeploy('web')
   assert.deepEqual(cluster.placesOf('web'), ['b', 'b', 'b'])
+})
+
+test('a rollback keeps replicas co-located, unless the earlier spec demands otherwise', () => {
+  const cluster = withSite()
+  const { catalog, random } = cluster
+  const { id, body } = cluster.service('web')
+  const sharedAfter = (patch: Partial<ServiceSpec>): string[] => {
+    const earlier = { ...body.Spec, Labels: {}, ...patch }
+    const service = { ...body, PreviousSpec: earlier }
+    const status = {
+      State: 'rollback_started',
+      StartedAt: '2027-01-01T00:00:00Z',
+      Message: '',
+    } as const
+    const expected = manualRollbackSpecOf(service) ?? assert.fail()
+
+    // By hand, after a failed update, and to the spec of a release.
+    for (const way of [
+      { isManual: true },
+      { isManual: false },
+      { isManual: true, target: earlier },
+    ]) {
+      const result = rollBack(service, { id, catalog, random, status, ...way })
+      assert.deepEqual(result.kind === 'rolled-back' && result.body.Spec.Labels, expected.Labels)
+    }
+    return colocatedSourcesOf(expected)
+  }
+
+  assert.deepEqual(sharedAfter({}), ['data'])
+  assert.deepEqual(sharedAfter({ Labels: { 'mesh.volume.cache': '/data' } }), [])
+  assert.deepEqual(sharedAfter({ Labels: { 'meshd.stack.chosen': 'swarm' } }), [])
+  assert.deepEqual(sharedAfter({ Mode: { Replicated: { Replicas: 1 } } }), [])
 })
 
 test('another volume of a former single replica keeps no replica off the home', () => {
@@ -109,8 +142,16 @@ test('a single writer that gets a second replica is a risk', () => {
   assert.match(findDataRisks(cluster.view, wanted)[0]?.text ?? '', /would all write to the data in/)
 })
 
+test('co-located replicas that were scaled to one return without a risk', () => {
+  const cluster = withSite()
+  const { Spec } = cluster.service('web').body
+  cluster.scale('web', 1)
+  cluster.converge()
+  assert.deepEqual(findDataRisks(cluster.view, Spec), [])
+})
+
 /** Returns what the doctor says of a stack's site with three replicas and these labels. */
-function findingsOfSite(labels: Record<string, string>) {
+function findingsOfSite(labels: Record<string, string>, options: StatefulOptions = {}) {
   const Labels = {
     [namespaceLabel]: 'shop',
     [deployLabel]: '1',
@@ -118,7 +159,7 @@ function findingsOfSite(labels: Record<string, string>) {
     ...labels,
   }
   const cluster = new HomeCluster()
-  cluster.deploy('web', { replicas: 3, Labels })
+  cluster.deploy('web', { replicas: 3, Labels, ...options })
   const examination = { view: cluster.view, nowMs: cluster.nowMs, nodes: [] }
   return volumesCheck.findings(examination as unknown as Examination, {} as Reachability)
 }
@@ -129,4 +170,14 @@ test('the doctor names a site whose replicas have no home, and says how to join 
   assert.match(`${finding?.what}; ${finding?.hint}`, /web have no home for data.*; constrain/)
   assert.deepEqual(findingsOfSite(sharing('data')), [])
   assert.deepEqual(findingsOfSite({ 'mesh.volume.cache': '/data' }), [])
+})
+
+test('the doctor does not call the files of replicas on one node split', () => {
+  const [ofVolume] = findingsOfSite({}, { on: 'a' })
+  assert.match(`${ofVolume?.what}; ${ofVolume?.hint}`, /would not have its files; deploy its stack/)
+
+  // No node reports a folder without a home.
+  const mounts: Mount[] = [{ Type: 'bind', Source: '/srv/uploads', Target: '/uploads' }]
+  const [ofFolder] = findingsOfSite({}, { on: 'a', mounts })
+  assert.match(ofFolder?.hint ?? '', /^if other nodes have files in \/srv\/uploads, move them/)
 })

@@ -6,6 +6,8 @@ import { findRollbackTarget, wayBackOf } from '#model/releases/rollback-target.t
 import { dataById, dataByName, shippedPathLabel } from '#model/secrets/data-object.ts'
 import { copyBlobsOf, formatStoredCopy } from '#model/secrets/stored-copy.ts'
 import { withStopped } from '#model/service.ts'
+import { withColocated } from '#model/volumes/colocation.ts'
+import { colocatedSourcesOf } from '#model/volumes/mounts.ts'
 import { volumeMount } from '../../homes/home-cluster.ts'
 import { after } from '../shop.ts'
 import { App, filesOf, jobOf, specOf } from './app.ts'
@@ -64,6 +66,38 @@ test('a rollback stops a service that is later, and leaves a stop and a count by
   app.rollBackCode()
   assert.deepEqual([app.outcome, app.apps, app.places], ['succeeded', ['api v1', 'api v1'], []])
   assert.match(app.service('blog').body.Inactive ?? '', /release 3 has left it out/)
+})
+
+/** Three replicas that fit one node only, so that a release may co-locate them. */
+const siteOf = (image: string) =>
+  specOf('api', image, { replicas: 3, on: 'a', Mounts: [volumeMount('up')] })
+
+function assertColocatedV1(app: App): void {
+  assert.deepEqual(app.apps, Array(3).fill('api v1'))
+  assert.deepEqual(colocatedSourcesOf(app.service('api').body.Spec), ['up'])
+}
+
+test('replicas stay co-located through a rollback to a release without that', () => {
+  for (const image of ['v1', 'v2']) {
+    const app = new App([siteOf('v1')])
+    app.succeed({ api: withColocated(siteOf(image), ['up']) })
+    app.rollBackCode()
+    assertColocatedV1(app)
+  }
+})
+
+test('replicas stay co-located when the release that began that goes back', () => {
+  const app = new App([siteOf('v1')])
+  const bad = {
+    ...siteOf('bad'),
+    UpdateConfig: { Parallelism: 1, FailureAction: 'rollback' },
+  } as const
+  app.deployFiles(
+    { api: withColocated(bad, ['up']) },
+    { terms: { api: { HasFailureAction: true } } },
+  )
+  assert.equal(app.newest.State, 'went back')
+  assertColocatedV1(app)
 })
 
 test("a rollback does not give a spec with one writer today's three replicas", () => {
