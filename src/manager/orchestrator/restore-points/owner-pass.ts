@@ -19,7 +19,8 @@ export class OwnerPass {
   constructor(changeSet: ChangeSet, owner: string, point: RestorePoint) {
     this.changeSet = changeSet
     this.owner = owner
-    this.point = point
+    // A manager with a faster clock may have begun the phase.
+    this.point = point.StepAtMs > changeSet.nowMs ? { ...point, StepAtMs: changeSet.nowMs } : point
     this.services = servicesOfOwner(changeSet.catalog, owner, point).map(
       (stored) => changeSet.service(stored.id) ?? stored,
     )
@@ -38,8 +39,7 @@ export class OwnerPass {
   /** Whether the phase has lasted for `limitMs` under this leader. Otherwise it asks for a pass at that time. */
   hasLasted(limitMs: number): boolean {
     const { nowMs, leadsSinceMs } = this.changeSet
-    const { StepAtMs } = this.point
-    const sinceMs = isInFuture(StepAtMs, nowMs) ? leadsSinceMs : Math.max(StepAtMs, leadsSinceMs)
+    const sinceMs = Math.max(this.point.StepAtMs, leadsSinceMs)
     if (nowMs - sinceMs >= limitMs) return true
     this.changeSet.requeueAt(null, sinceMs + limitMs)
     return false

@@ -527,8 +527,10 @@ test('a restore point that a manager with a faster clock has begun gets its time
   const shop = new Shop()
   shop.wait(3_600_000)
   shop.submit({ web: 'v2' }, { RestorePoint: 'required' })
-  const begun = { ...shop.point, StepAtMs: shop.nowMs + 100 }
+  const begun = { ...shop.point, StepAtMs: shop.nowMs + 60_000 }
   shop.apply([storeRestorePoint(shop.catalog, 'shop', begun) ?? assert.fail()])
-  shop.converge()
+  shop.wait(4 * 60_000)
   assert.equal(shop.point.Phase, 'copying')
+  shop.wait(60_000)
+  assert.equal(shop.point.Phase, 'aborted')
 })
