@@ -170,13 +170,14 @@ export class RestorePointRunner implements AsyncDisposable {
   /** Lists the comparisons that concern this node's volumes. */
   #comparisonsWith(points: readonly RestorePoint[]): Request[] {
     const { catalog, self, node } = this.#deps
+    const atHome = (ID: string): NamedVolume[] => {
+      const volume = volumeById(catalog(), ID)
+      return volume?.home === self ? [{ ID, Name: volume.name }] : []
+    }
+
     return comparedMembersOf(catalog()).flatMap(({ id, body: { Deploy } }): Request[] => {
       if (Deploy.Comparison === undefined) return []
       const { Volumes, Listed = [], Step: step, ...rest } = Deploy.Comparison
-      const atHome = (ID: string) => {
-        const volume = volumeById(catalog(), ID)
-        return volume?.home === self ? [{ ID, Name: volume.name }] : []
-      }
 
       // A volume whose restore point has gone fails the comparison.
       const point = points.find(({ Id }) => Id === rest.RestorePoint)

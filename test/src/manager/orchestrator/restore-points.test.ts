@@ -425,7 +425,7 @@ test('a full disk spares the restore point of a paused release, and the doctor n
   shop.wait(6 * 86_400_000)
   assert.deepEqual([shop.newest.State, shop.point.Phase], ['paused', 'ready'])
 
-  const [{ what = '', hint = '' } = {}] = checkSparedRestorePoints(shop.view)
+  const [{ what, hint } = assert.fail()] = checkSparedRestorePoints(shop.view)
   assert.match(what, /^stack shop keeps a restore point of 4.768MiB on a full disk/)
   assert.match(hint, new RegExp(`meshctl volume rm \\w+@\\w/restore-point/${shop.point.Id}`))
 })
@@ -482,7 +482,7 @@ test('a full disk also spares the restore point from before the first of several
   })
   shop.setDiskPressure('a', 'critical')
   shop.converge()
-  assert.deepEqual(idsOf(shop), [made[1], made[4]].sort())
+  assert.deepEqual(new Set(idsOf(shop)), new Set([made[1], made[4]]))
   assert.equal(findEarlierFailure(shop.catalog, shop.point)?.release.Number, 2)
 })
 
