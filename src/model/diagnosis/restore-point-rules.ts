@@ -5,12 +5,11 @@ import { quoteShellWord } from '../formats/shell-words.ts'
 import { humanBytes } from '../formats/units.ts'
 import { nodeById, nodesOf } from '../node.ts'
 import type { ClusterView } from '../observed.ts'
-import { findWayBack, isOnFullDisk } from '../releases/way-back.ts'
+import { isOnFullDisk } from '../releases/way-back.ts'
 import { serviceById } from '../service.ts'
 import { isExpiring } from '../volumes/folders.ts'
 import {
   restorePointFolder,
-  restorePointsByOwner,
   restorePointsOf,
   type RestorePoint,
   type RestorePointObstacle,
@@ -51,16 +50,12 @@ export function checkDataRollbacks(catalog: CatalogReader): Finding[] {
 
 /** Reports each restore point that a full disk spares. */
 export function checkSparedRestorePoints({ catalog, observed }: ClusterView): Finding[] {
-  return [...restorePointsByOwner(catalog)].flatMap(([owner, entries]): Finding[] => {
-    if (!entries.some(([, it]) => isOnFullDisk(observed, it))) return []
-    const { point } = findWayBack(catalog, owner) ?? {}
-    const [volume] = point?.Volumes ?? []
-    if (point?.Phase !== 'ready' || volume === undefined || !isOnFullDisk(observed, point)) {
-      return []
-    }
+  return restorePointsOf(catalog).flatMap(([id, point]): Finding[] => {
+    const [volume] = point.Volumes
+    if (point.Phase !== 'ready' || volume === undefined || !isOnFullDisk(observed, point)) return []
 
     const size = point.SizeBytes === undefined ? '' : ` of ${humanBytes(point.SizeBytes)}`
-    const what = `${subjectOf(catalog, owner, point)} keeps a restore point${size} on a full disk, because a rollback with --data needs it`
+    const what = `${subjectOf(catalog, point.Owner ?? id, point)} keeps a restore point${size} on a full disk, because a rollback with --data may need it`
     const home = nodeById(catalog, volume.Home)?.name ?? volume.Home
     const copy = quoteShellWord(`${volume.Name}@${home}/${restorePointFolder(point)}`)
     const hint = `if you will not go back, \`meshctl volume rm ${copy}\` deletes it`

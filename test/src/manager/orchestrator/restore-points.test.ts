@@ -482,7 +482,8 @@ test('a full disk also spares the restore point from before the first of several
   })
   shop.setDiskPressure('a', 'critical')
   shop.converge()
-  assert.deepEqual(new Set(idsOf(shop)), new Set([made[1], made[4]]))
+  assert.deepEqual(new Set(idsOf(shop)), new Set([made[0], made[1], made[4]]))
+  assert.equal(checkSparedRestorePoints(shop.view).length, 3)
   assert.equal(findEarlierFailure(shop.catalog, shop.point)?.release.Number, 2)
 })
 
