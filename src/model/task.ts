@@ -202,9 +202,14 @@ export const newestFirst = (tasks: readonly TaskView[]): TaskView[] =>
 export const isUnstarted = ({ state }: TaskView): boolean =>
   compareTaskStates(state, 'starting') < 0
 
-/** Whether the program of a task that has ended may have done a part of its work. A failed start has no `Cause`. */
-export const mayHaveRun = (task: TaskView): boolean =>
-  task.body.Status.Cause !== undefined || runningAtMs(task) !== null
+/** The `Status.Message` of a task whose container the engine could not start, as in Swarm. */
+export const failedStartMessage = 'starting'
+
+/** Whether a task has ended, and its node has reported that its program never ran. */
+export const hasFailedToStart = (task: TaskView): boolean =>
+  hasEndedByItself(task) &&
+  (task.state === 'rejected' ||
+    (task.state === 'failed' && task.body.Status.Message === failedStartMessage))
 
 /** Whether a task's container may run now. */
 export const mayRun = ({ desired, node, hasEnded }: TaskView): boolean =>

@@ -7,9 +7,9 @@ import {
   endedAtMs,
   hasEndedByItself,
   isUnstarted,
-  mayHaveRun,
   newestFirst,
   notBeforeMs,
+  runningAtMs,
   runTimeMs,
   seenFromSlot,
   taskById,
@@ -89,6 +89,10 @@ export function decideRestart(
     ...(cause !== undefined && { cause }),
   }
 }
+
+/** Whether the program of a task that has ended may have done a part of its work. A failed start has no `Cause`. */
+const mayHaveRun = (task: TaskView): boolean =>
+  task.body.Status.Cause !== undefined || runningAtMs(task) !== null
 
 /**
  * Whether a slot has used up the `MaxAttempts` of its restart policy. The window ends at the last

@@ -19,6 +19,7 @@ import {
   containerRemoved,
   disconnected,
   failed,
+  failedToStart,
   rejected,
   restarted,
   socketLost,
@@ -297,7 +298,7 @@ export class TaskMachine {
       case 'start-cancelled':
         return this.#terminate(shutdown)
       case 'start-failed':
-        return this.#terminate(failed(input.reason))
+        return this.#terminate(failedToStart(input.reason))
       case 'pruned':
         return this.#onPruned()
 

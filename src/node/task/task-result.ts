@@ -1,6 +1,7 @@
 import type { ContainerStatus } from '#model/container-status.ts'
 import { maskLastLine } from '#model/secrets/output-mask.ts'
 import type { TaskErrorCode } from '#model/observed.ts'
+import { failedStartMessage } from '#model/task.ts'
 import { withRemedy, type Cause } from '#mesh/base/mesh-error.ts'
 
 /**
@@ -34,7 +35,13 @@ export const rejected = (reason: string): TaskResult => ({
   err: reason.slice(0, maxErrLength),
 })
 
-/** Returns the result of a task whose container could not be started, or ended abnormally. */
+/** Returns the result of a task whose container could not be started. */
+export const failedToStart = (reason: string): TaskResult => ({
+  ...failed(reason),
+  message: failedStartMessage,
+})
+
+/** Returns the result of a task whose container ended abnormally. */
 export const failed = (reason: string, errCode?: TaskErrorCode): TaskResult => ({
   state: 'failed',
   message: 'started',

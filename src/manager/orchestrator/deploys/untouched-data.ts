@@ -5,8 +5,7 @@ import { servicesInStack, stackOfService, type ServiceView } from '#model/servic
 import { isSameContainer } from '#model/task-spec.ts'
 import {
   endedAtMs,
-  hasEndedByItself,
-  mayHaveRun,
+  hasFailedToStart,
   mayRun,
   newestFirst,
   runningAtMs,
@@ -42,7 +41,7 @@ export function isDataUntouched(changeSet: ChangeSet, service: DeployMember): bo
 }
 
 const mayHaveStarted = (task: TaskView): boolean =>
-  task.hasEnded ? !hasEndedByItself(task) || mayHaveRun(task) : mayRun(task)
+  task.hasEnded ? !hasFailedToStart(task) : mayRun(task)
 
 /** Lists the last task of each slot that may have started. Null if the history of a slot does not reach that far. */
 function lastStartedOf(changeSet: ChangeSet, service: ServiceView): TaskView[] | null {

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { dependsOnLabel } from '#model/dependencies.ts'
 import { readSet } from '#model/releases/rollback-target.ts'
 import { comparedMembersOf } from '#model/service-deploy.ts'
+import { failedStartMessage } from '#model/task.ts'
 import { colocatedLabel } from '#model/volumes/mounts.ts'
 import { volumesNamed } from '#model/volumes/volume.ts'
 import { volumeMount } from '../homes/home-cluster.ts'
@@ -395,26 +396,24 @@ for (const [change, state] of [
   })
 }
 
-for (const hasProgramRun of [false, true]) {
-  test(`without a digest, a release ${hasProgramRun ? 'pauses once its program has run' : 'goes back if its program has not started'}`, () => {
+for (const [end, message, state] of [
+  ['whose start has failed', failedStartMessage, 'went back'],
+  ['whose container has gone', 'started', 'paused'],
+] as const) {
+  test(`without a digest, a release ${end} has ${state}`, () => {
     const shop = new Shop()
-    shop.slowImages.add('misspelt')
-    shop.submit({ web: 'misspelt' })
+    shop.slowImages.add('slow')
+    shop.submit({ web: 'slow' })
     shop.wait(10_000)
     assert.equal(shop.service('web').body.Deploy?.Digest, null)
 
     const { id } = shop.site
     shop.report(shop.site, 'failed')
-    const {
-      node,
-      record: { errCode, ...record },
-    } = shop.records.get(id) ?? assert.fail()
-    shop.records.set(id, {
-      node,
-      record: { ...record, ...(hasProgramRun && errCode && { errCode }) },
-    })
+    const { node, record: reported } = shop.records.get(id) ?? assert.fail()
+    const { errCode: _none, ...record } = reported
+    shop.records.set(id, { node, record: { ...record, message } })
     shop.wait(10_000)
-    assert.equal(shop.newest.State, hasProgramRun ? 'paused' : 'went back')
+    assert.equal(shop.newest.State, state)
   })
 }
 
