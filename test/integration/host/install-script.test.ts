@@ -20,5 +20,5 @@ test('a recommended package that apt lacks is named, and the others are installe
   const options = { env: { PATH: bin.path }, input: gzipSync('deb') }
   const output = execFileSync('sh', ['-ec', installScript(receiveScript(3))], options)
   assert.match(String(output), /^unavailable= logrotate$/m)
-  assert.match(readFileSync(join(bin.path, 'apt-get.last'), 'utf8'), /meshd.deb rsync/)
+  assert.match(readFileSync(join(bin.path, 'apt-get.last'), 'utf8'), /meshd.deb restic rclone$/m)
 })

@@ -367,3 +367,15 @@ test('stack rollback stops before it removes a guard, also with --yes', async ()
   assert.match((await run('stack rollback -d --yes s')).err, /add --accept /)
   assert.equal(images(), 'web:2')
 })
+
+test('a rollback across a rename asks before the earlier image gets the data', async () => {
+  await using stack = await startReleasedStack()
+  const { deploy, run } = stack
+  const volumes = ['/srv/site:/data']
+  await deploy({ web: { image: 'web:1', volumes } })
+  await deploy({ site: { image: 'web:2', volumes } }, { flags: '-d --prune' })
+
+  const { code, err } = await run('stack rollback -d s')
+  assert.equal(code, 1)
+  assert.match(err, /s_web writes data, which is not rolled back/)
+})
