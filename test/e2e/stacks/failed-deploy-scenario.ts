@@ -82,7 +82,13 @@ export const failedDeployGoesBack: Scenario = {
       const commands = output.match(/`meshctl [^`]*`/g)
       assert.deepEqual(
         [code, commands],
-        [1, ['`meshctl stack rollback --data --to 4 released`']],
+        [
+          1,
+          [
+            '`meshctl stack rollback --to 4 released`',
+            '`meshctl stack rollback --data --to 4 released`',
+          ],
+        ],
         output,
       )
     }

@@ -178,8 +178,9 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
       const output = await deploy(fileOf(3, migrations.crashes), 1)
       assert.equal(await readFile(database, 'utf8'), 'garbage\n')
 
-      const [command = '', ...others] = output.match(/(?<=`meshctl )[^`]*/g) ?? []
-      assert.match(command ?? '', /^stack rollback --data --to \d+ released$/, output)
+      const [codeOnly = '', command = '', ...others] = output.match(/(?<=`meshctl )[^`]*/g) ?? []
+      assert.match(codeOnly, /^stack rollback --to \d+ released$/, output)
+      assert.match(command, /^stack rollback --data --to \d+ released$/, output)
       assert.deepEqual(others, [], output)
       await run(command.split(' '), 0, { isTerminal: true, line: 'y' })
     })
