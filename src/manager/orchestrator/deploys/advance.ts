@@ -18,13 +18,13 @@ import {
   type TaskView,
 } from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
-import { hasProved, isOverdue, isUp } from '../readiness.ts'
+import { hasLasted, hasProved, isOverdue, isUp } from '../readiness.ts'
 import { decideRestart } from '../restart.ts'
 import { hasOldTasks } from '../task-dirty.ts'
 import { isUpdatePaused, isUpdating } from '../update-progress.ts'
 import { recordDigest } from './first-digest.ts'
 import { advanceCheck } from './former-version.ts'
-import { followsDeploy } from './gates.ts'
+import { answerMs, followsDeploy } from './gates.ts'
 import {
   allTasksOf,
   beginCheck,
@@ -75,8 +75,15 @@ function endEarlyStop(changeSet: ChangeSet, service: DeployMember): void {
   const isTakenOver = newest.Number !== release.Number && isGoingOn(newest) && hasTurnThere
   if (release.State === 'deploying' || isTakenOver) return
 
-  const jobs = membersNamed(changeSet, service, StopsBefore).filter(isUnscheduledJob)
+  const awaited = membersNamed(changeSet, service, StopsBefore)
+  const jobs = awaited.filter(isUnscheduledJob)
   if (jobs.some((job) => allTasksOf(changeSet, job).some(mayRun))) return
+
+  // Visitors rather wait for a person's answer than get a site without its database.
+  const states = awaited.map(({ body }) => body.Deploy.State)
+  if (states.includes('failing')) return
+  const pausedAtMs = release.EndedAtMs ?? changeSet.nowMs
+  if (states.includes('paused') && !hasLasted(changeSet, service, pausedAtMs, answerMs)) return
 
   const cause = causeOfReturn(release)
   for (const job of jobs) cancelRun(changeSet, job, cause)

@@ -20,7 +20,7 @@ import { allTasksOf, formerTasksOf, hasFormerTasks, hasWaited, membersNamed } fr
  * How long a paused service with changed data gets no new task. Visitors wait that long for a person's
  * answer, but not for a task that keeps crashing.
  */
-const answerMs = 30_000
+export const answerMs = 30_000
 
 /** Whether the failure of a service's update follows the rules of its deploy, and not its spec. */
 export const followsDeploy = (service: ServiceView): service is DeployMember =>

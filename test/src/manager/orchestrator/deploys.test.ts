@@ -518,3 +518,19 @@ for (const [on, state] of [
     assert.equal(shop.newest.State, state)
   })
 }
+
+test('a site that has stopped for its database stays away while a person may answer about that', () => {
+  const shop = new Shop()
+  shop.startRelease(
+    { db: 'bad', web: 'v2' },
+    { terms: { web: { ...after('db'), StopsBefore: ['db'] } } },
+  )
+  shop.wait(2000)
+  assert.deepEqual([shop.states['db'], shop.started], ['failing', []])
+
+  shop.answer({ db: 'other' })
+  shop.wait(29_000)
+  assert.deepEqual([shop.newest.State, shop.started], ['paused', []])
+  shop.wait(1000)
+  assert.deepEqual(shop.started, ['web db'])
+})
