@@ -1,5 +1,6 @@
 // The steps of a pass that follow each service of a release from its turn on.
 import type { DeployState } from '#model/docker.ts'
+import { formerSpecOf } from '#model/releases/by-hand.ts'
 import { hasTurn, isGoingOn } from '#model/releases/release.ts'
 import {
   isBeingChecked,
@@ -10,7 +11,9 @@ import {
 } from '#model/service-deploy.ts'
 import { isScaledToZero } from '#model/service-mode.ts'
 import { stackOfService } from '#model/service.ts'
+import { isSameContainer } from '#model/task-spec.ts'
 import {
+  endedAtMs,
   hasEndedByItself,
   mayRun,
   newestFirst,
@@ -20,7 +23,7 @@ import {
 import type { ChangeSet } from '../change-set.ts'
 import { hasLasted, hasProved, isOverdue, isUp } from '../readiness.ts'
 import { decideRestart } from '../restart.ts'
-import { hasOldTasks } from '../task-dirty.ts'
+import { hasCurrentContainer, hasOldTasks } from '../task-dirty.ts'
 import { isUpdatePaused, isUpdating } from '../update-progress.ts'
 import { recordDigest } from './first-digest.ts'
 import { advanceCheck } from './former-version.ts'
@@ -109,7 +112,7 @@ export function noteOutcomes(changeSet: ChangeSet): void {
 
 /**
  * Finds the failed task of a service whose restart policy starts no other, as after a script. For a new service
- * in the place of another, any failed task counts, as in an update.
+ * in the place of another, and in a retry, any failed task counts, as in an update.
  */
 function findFinalFailure(changeSet: ChangeSet, service: DeployMember): TaskView | undefined {
   const { JobStatus, Deploy } = service.body
@@ -117,12 +120,28 @@ function findFinalFailure(changeSet: ChangeSet, service: DeployMember): TaskView
   const own = newestFirst(tasks).filter(({ specVersion }) => specVersion >= service.updateVersion)
   if (JobStatus !== undefined) return undefined
 
-  if (Deploy.IsNew && Deploy.IsSuccessor) {
-    return own.find((it) => hasEndedByItself(it) && !wasInterrupted(it) && it.state !== 'complete')
-  }
+  const isCrash = (it: TaskView): boolean =>
+    hasEndedByItself(it) && !wasInterrupted(it) && it.state !== 'complete'
+  if (Deploy.IsNew && Deploy.IsSuccessor) return own.find(isCrash)
+
+  const isOfThisTurn = (it: TaskView): boolean =>
+    hasCurrentContainer(it, service) && endedAtMs(it) > (Deploy.TurnAtMs ?? Infinity)
+  const crashed = tasks.find((it) => isCrash(it) && isOfThisTurn(it))
+  if (crashed && isRetry(changeSet, service)) return crashed
+
   const [last] = own
   if (last?.state !== 'failed' || tasks.some(({ isRunnable }) => isRunnable)) return undefined
   return decideRestart(tasks, service, changeSet.nowMs).kind === 'never' ? last : undefined
+}
+
+/** Whether an earlier release has given a service its new container, so that no update judges that now. */
+function isRetry({ catalog }: ChangeSet, { body, updateStatus }: DeployMember): boolean {
+  const former = body.Deploy.IsNew ? undefined : formerSpecOf(catalog, body)
+  return (
+    updateStatus === null &&
+    former !== undefined &&
+    !isSameContainer(former.TaskTemplate, body.Spec.TaskTemplate)
+  )
 }
 
 function outcomeOf(changeSet: ChangeSet, service: DeployMember): DeployState | null {

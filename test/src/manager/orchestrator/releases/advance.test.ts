@@ -315,3 +315,28 @@ test('the releases of a stack go with its last service, and a new stack counts f
   assert.deepEqual(app.started, [])
   assert.equal(app.submit({ api: specOf('api', 'v1') }), 1)
 })
+
+/** Lets time pass in which each task of the site crashes after two seconds. */
+function crashFor(app: App, seconds: number): void {
+  for (let second = 0; second < seconds; second += 2) {
+    app.wait(2000)
+    for (const task of app.tasksOf('web').filter(({ state }) => state === 'running')) {
+      app.report(task, 'failed')
+    }
+    app.converge()
+    app.answer({ web: 'other' })
+  }
+}
+
+for (const pausedSeconds of [0, 32, 34, 300]) {
+  test(`a retry after ${pausedSeconds} s pauses again as soon as the site crashes`, () => {
+    const app = new App()
+    app.startRelease({ web: 'v2' }, { Digest: 'same' })
+    crashFor(app, 2 + pausedSeconds)
+    assert.equal(app.newest.State, 'paused')
+
+    const number = app.submit({}, { Digest: 'same', terms: { web: {} } })
+    crashFor(app, pausedSeconds > 60 ? 70 : 10)
+    assert.deepEqual([app.newest.Number, app.newest.State], [number, 'paused'])
+  })
+}
