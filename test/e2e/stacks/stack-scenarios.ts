@@ -93,8 +93,11 @@ const example: Scenario = {
       await docker('stack', 'ps', 'notes'),
       new RegExp(`notes_db\\.1 +postgres:17 +${await homeOf('notes_data')} +Running`),
     )
+    // The first size may be that of the empty volume, and a slow machine takes the next one minutes later.
     await waitFor('the database is measured', async () =>
-      /^notes_data +n\d +[\d.]+MiB +notes_db .* in use$/m.test(await ok(n3, 'volume', 'ls')),
+      /^notes_data +n\d +[\d.]+(?:[KkM]i?)?B +notes_db .* in use$/m.test(
+        await ok(n3, 'volume', 'ls'),
+      ),
     )
     assert.match(await docker('stack', 'services', 'notes'), /notes_migrate +replicated job/)
 
@@ -368,7 +371,7 @@ const failures: Scenario = {
     assert.equal((await waitForSingleTask(fixture, 'release_app')).task.ID, task.task.ID)
     assert.match(
       (await deploy(broken, '--dry-run')).stdout,
-      /^rerun job release_prepare\nupdate service release_app\n/,
+      /^rotate config release_token\nupdate job release_prepare\n[^]*^update service release_app\n/m,
     )
 
     const rolledBack = await deploy(releaseFile({ app: 'exit 1' }))
@@ -377,7 +380,7 @@ const failures: Scenario = {
     const other = 'services: {other: {image: busybox, scale: 0}}'
     assert.match((await deploy(other)).stderr, /no longer define release_app/)
     assert.equal((await deploy(other, '--prune')).code, 0)
-    assert.match(await ok(n1, 'stack', 'ls'), /^release +1$/m)
+    assert.match(await ok(n1, 'stack', 'ls'), /^release +1 +\d+ +succeeded$/m)
     assert.match(await ok(n1, 'stack', 'services', 'release'), /release_other +replicated +0\/0/)
     await ok(n1, 'stack', 'rm', 'release')
     assert.equal((await deploy(releaseFile({}))).code, 0)
