@@ -61,17 +61,28 @@ const maxResumeMs = 30_000
 const maxHolds = 5
 const firstRetryMs = 15_000
 const maxRetryMs = 60 * 60_000
+/**
+ * Most volumes that a pass edits when it completes several restores on one node. It is far below the
+ * size at which a pass is cut, because the volumes of a transfer must change in one write.
+ */
+const maxJoinedVolumes = 50
 
 /** Takes the next step of each transfer. It needs only the catalog and the destinations' records. */
 export function advanceTransfers(pass: TransferPass): void {
   const { store } = pass
   const completedOn = new Set<NodeId>()
+  let edited = 0
   for (const running of transfersOf(store.catalog)) {
     const { transfer, volumes } = running
     const step = nextStep(pass, running)
-    // The tasks of the first must be assigned before the node's capacity is checked again.
-    if (step.kind === 'wait' || (step.kind === 'complete' && completedOn.has(transfer.To))) continue
-    if (step.kind === 'complete') completedOn.add(transfer.To)
+    if (step.kind === 'wait') continue
+    if (step.kind === 'complete') {
+      // A move checks the node's capacity, so the tasks of an earlier transfer must be assigned first.
+      const mayJoin = transfer.Source.Kind !== 'node' && edited + volumes.length <= maxJoinedVolumes
+      if (completedOn.has(transfer.To) && !mayJoin) continue
+      completedOn.add(transfer.To)
+    }
+    edited += volumes.length
     for (const { id } of volumes) {
       const volume = store.volumes.get(id)
       const own = volume?.body.Transfer

@@ -135,6 +135,35 @@ describe('the restore of a stack', () => {
     assert.equal(cluster.running.length, 2)
   })
 
+  test('completes the transfers of one node in a few small writes', () => {
+    const cluster = new MovingCluster()
+    for (let at = 1; at < 60; at++) {
+      cluster.addService(`db${at}x`, statefulSpec({ on: 'b', mounts: [volumeMount(`v${at}`)] }))
+    }
+    cluster.converge()
+    const fields = {
+      To: idOf('b'),
+      Cause: 'restore',
+      StartedAt: formatRfc3339(cluster.nowMs),
+    } as const
+    const bodies = volumesOf(cluster.catalog).flatMap((volume) =>
+      startTransfer(groupOf(cluster.catalog, volume), { ...fields, Id: volume.name }, () => backup),
+    )
+    cluster.apply(bodies.map(([volume, body]) => updateVolume(volume, body)))
+    const reportAll = (stage: TransferRecord['stage']): void => {
+      const record = { stage, copiedBytes: 0, totalBytes: 0, error: '' }
+      cluster.transfers.set(idOf('b'), new Map(bodies.map(([{ name }]) => [name, record])))
+    }
+    reportAll('copied')
+    cluster.converge()
+
+    reportAll('installed')
+    for (const left of [10, 0]) {
+      cluster.pass()
+      assert.equal(transfersOf(cluster.catalog).length, left)
+    }
+  })
+
   test('keeps the tasks stopped while one volume is not restored, which a move does not change', () => {
     const cluster = restoringCluster()
     cluster.reach('failed', { error: 'full' })
