@@ -62,6 +62,8 @@ export class TransferReceiver implements AsyncDisposable {
   readonly #deps: TransferReceiverDeps
   /** The transfers that this node receives, by transfer id. */
   readonly #jobs = new Map<string, Job>()
+  /** The names of the volumes of those transfers. */
+  readonly #written = new Set<string>()
   /** The names of the volumes to sweep. */
   readonly #unswept = new Set<string>()
   /** The latest `OldCopies` entry of this node, by volume id. */
@@ -107,9 +109,8 @@ export class TransferReceiver implements AsyncDisposable {
     const { catalog } = view()
     this.#seen = catalog.list('volume')
     const wanted = transfersOf(catalog).filter(({ transfer }) => transfer.To === self)
-    for (const [id, job] of this.#jobs) {
-      if (!wanted.some(({ transfer }) => transfer.Id === id)) void this.#end(id, job)
-    }
+    const wantedIds = new Set(wanted.map(({ transfer }) => transfer.Id))
+    for (const [id, job] of this.#jobs) if (!wantedIds.has(id)) void this.#end(id, job)
 
     for (const { id, name, body } of volumesOf(catalog)) {
       const epoch = body.OldCopies?.[self]
@@ -119,21 +120,21 @@ export class TransferReceiver implements AsyncDisposable {
     }
     if (this.#unswept.size > 0) void this.#sweeps.run()
 
+    const copying = [...this.#jobs.values()].filter(({ record }) => isCopying(record))
     for (const { transfer, volumes } of wanted) {
       if (this.#jobs.has(transfer.Id) || volumes.some(({ name }) => this.#isBusy(name))) continue
-      if (this.#hasSlot(transfer, volumes)) this.#start(transfer, volumes)
+      if (this.#hasSlot(transfer, volumes, copying)) copying.push(this.#start(transfer, volumes))
     }
   }
 
-  #hasSlot(transfer: Transfer, volumes: readonly VolumeView[]): boolean {
+  #hasSlot(transfer: Transfer, volumes: readonly VolumeView[], copying: readonly Job[]): boolean {
     // No task starts until an interrupted installation on its home is undone.
     const mayUndo = volumes[0]?.home === this.#deps.self && (transfer.Resumed?.Holds ?? 0) > 0
     if (transfer.Phase !== 'copying' || mayUndo) return true
     const nowMs = this.#deps.clock.monotonicMs()
     const source = sourceOf(transfer, volumes)
-    const ahead = [...this.#jobs.values()].filter(
-      (job) =>
-        isCopying(job.record) && (job.source === source || nowMs - job.progressAtMs < maxIdleMs),
+    const ahead = copying.filter(
+      (job) => job.source === source || nowMs - job.progressAtMs < maxIdleMs,
     )
     return ahead.length < maxCopies
   }
@@ -155,14 +156,10 @@ export class TransferReceiver implements AsyncDisposable {
   }
 
   #isBusy(name: string): boolean {
-    return this.#sweeping === name || this.#unswept.has(name) || this.#hasJob(name)
+    return this.#sweeping === name || this.#unswept.has(name) || this.#written.has(name)
   }
 
-  #hasJob(name: string): boolean {
-    return [...this.#jobs.values()].some(({ names }) => names.includes(name))
-  }
-
-  #start(transfer: Transfer, volumes: readonly VolumeView[]): void {
+  #start(transfer: Transfer, volumes: readonly VolumeView[]): Job {
     const job: Job = {
       names: volumes.map(({ name }) => name),
       source: sourceOf(transfer, volumes),
@@ -175,6 +172,7 @@ export class TransferReceiver implements AsyncDisposable {
       done: Promise.resolve(),
     }
     this.#jobs.set(transfer.Id, job)
+    for (const name of job.names) this.#written.add(name)
     this.#report(transfer.Id, job, {})
     job.done = new IncomingTransfer(transfer, volumes, {
       ...this.#deps,
@@ -185,6 +183,7 @@ export class TransferReceiver implements AsyncDisposable {
           .filter((other) => other !== job && isCopying(other.record))
           .reduce((sum, { record }) => sum + record.totalBytes - record.copiedBytes, 0),
     }).run()
+    return job
   }
 
   #report(id: string, job: Job, change: Partial<TransferRecord>): void {
@@ -210,7 +209,10 @@ export class TransferReceiver implements AsyncDisposable {
     await job.done
     this.#jobs.delete(id)
     this.#deps.publish(transferRecordKey(id), null)
-    for (const name of job.names) this.#unswept.add(name)
+    for (const name of job.names) {
+      this.#written.delete(name)
+      this.#unswept.add(name)
+    }
     this.#update()
   }
 
@@ -233,7 +235,7 @@ export class TransferReceiver implements AsyncDisposable {
     for (const name of this.#unswept) {
       this.#unswept.delete(name)
       // The end of its job, or the next listing, brings it back.
-      if (dataRoot === null || signal.aborted || this.#hasJob(name)) continue
+      if (dataRoot === null || signal.aborted || this.#written.has(name)) continue
       this.#sweeping = name
       try {
         const paths = volumePaths(dataRoot, name)
