@@ -40,8 +40,8 @@ export interface VolumeSizesDeps {
 interface Measured {
   record: VolumeRecord
   sizeBytes: number | null
-  /** It had no data in its first record, as the volumes of a new stack. */
-  readonly wasEmpty: boolean
+  /** It had no data in its first record, as the volumes of a new stack, or little before a restore. */
+  readonly wasSmall: boolean
   writtenAtMs?: Readonly<Record<string, number>>
   dueMs: number
   /** The time between two measurements. It doubles while the size stays the same. */
@@ -127,7 +127,7 @@ export class VolumeSizes {
     const fresh = {
       record,
       sizeBytes: null,
-      wasEmpty: !record.hasData,
+      wasSmall: !record.hasData || (known !== undefined && isSmall(known)),
       dueMs: -Infinity,
       intervalMs: minIntervalMs,
     }
@@ -257,8 +257,8 @@ export class VolumeSizes {
 const isOfFolder = (key: RecordKey): boolean => isKeptFolder(key.slice(keyPrefix.length))
 
 /** Whether a volume is small, and lies in no other. `du` counts a file only once. */
-const isSmall = ({ sizeBytes, wasEmpty, record: { device, realPath } }: Measured): boolean =>
-  (sizeBytes === null ? wasEmpty : sizeBytes <= batchLimits.bytes) &&
+const isSmall = ({ sizeBytes, wasSmall, record: { device, realPath } }: Measured): boolean =>
+  (sizeBytes === null ? wasSmall : sizeBytes <= batchLimits.bytes) &&
   (device ?? realPath) === undefined
 
 const contentOf = (record: VolumeRecord) => [record.hasData, record.folders, record.writtenAtMs]

@@ -83,6 +83,18 @@ test('new volumes get their first sizes together, also if data has come meanwhil
   assert.deepEqual(measured, ['a,b', 'adopted'])
 })
 
+test('small volumes are measured together after their restore too', async () => {
+  const bytes = { a: 1, b: 2, large: 2 ** 30 }
+  const { clock, sizes, measured } = start(bytes)
+  for (const epoch of [1, 2]) {
+    measured.length = 0
+    const record = { ...filled, marker: { id: 'id', epoch } }
+    for (const name of Object.keys(bytes)) sizes.publish(`volume/${name}`, record)
+    await clock.run(2000)
+  }
+  assert.deepEqual(measured, ['a,b', 'large'])
+})
+
 test('an idle volume is measured again only when its file system changes, or after half an hour', async () => {
   const bytes = { a: 2 ** 30, other: 0 }
   const { clock, sizes, measured } = start(bytes)
