@@ -38,11 +38,22 @@ export interface BackupListing {
   /** The listed backups that the target has or may have, the last one taken first. */
   readonly backups: readonly Backup[]
   readonly unlisted: readonly Backup[]
+  readonly snapshots: readonly TargetSnapshot[]
   /** The folders that could not be read, with the reason. */
   readonly errors: ReadonlyMap<string, NodeError>
   /** The ids of the snapshots that exist and could not be read, with the reason. */
   readonly unreadable: ReadonlyMap<string, string>
 }
+
+/** Returns the listing that the catalog alone gives. */
+export const unasked = (repository: BackupRepository): BackupListing => ({
+  repository,
+  backups: repository.Backups,
+  unlisted: [],
+  snapshots: [],
+  errors: new Map(),
+  unreadable: new Map(),
+})
 
 /** Asks the target which of a repository's backups it has. */
 export async function listOnTarget(
@@ -50,12 +61,12 @@ export async function listOnTarget(
   { catalog, observed }: ClusterView,
   repository: BackupRepository,
 ): Promise<BackupListing> {
+  const target = backupTargetByName(catalog, repository.Target)
+  if (target === undefined) return { ...unasked(repository), backups: [] }
+
   const errors = new Map<string, NodeError>()
   const unreadable = new Map<string, string>()
   const onUnreadable = (id: string, reason: string): void => void unreadable.set(id, reason)
-  const target = backupTargetByName(catalog, repository.Target)
-  if (target === undefined) return { repository, backups: [], unlisted: [], errors, unreadable }
-
   const isDown = target.StoreNode && !isPresent(presenceOf(observed, target.StoreNode))
   const epoch = volumeById(catalog, sourceVolumeIdOf(repository))?.epoch ?? 1
   const used = foldersOf(repository)
@@ -93,7 +104,7 @@ export async function listOnTarget(
     const earlier = repository.Backups.filter(({ AtMs }) => AtMs < it.AtMs)
     return Bytes === undefined ? it : withSizeCheck({ ...it, Bytes }, earlier, repository.Labels)
   })
-  return { repository, backups, unlisted, errors, unreadable }
+  return { repository, backups, unlisted, snapshots, errors, unreadable }
 }
 
 /** Whether a snapshot that the catalog does not list may be chosen without its id. */

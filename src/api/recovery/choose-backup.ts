@@ -3,6 +3,7 @@
 import * as z from 'zod'
 import { epochOfFolder, folderOf, isShrunken, repositoriesOf } from '#model/backup/repository.ts'
 import type { Backup, BackupRepository } from '#model/backup/repository.ts'
+import { idRangeOfSnapshot, snapshotOf } from '#model/backup/retention.ts'
 import { describeShrinkage, withSizeCheck, type ShrunkenRun } from '#model/backup/size-check.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { formatRfc3339, parseRfc3339 } from '#model/formats/rfc3339.ts'
@@ -462,6 +463,7 @@ export async function chooseBackup(
     warnings.push(`the backup is that of an earlier volume ${owner.name}, which was removed`)
   }
 
+  const snapshot = snapshotOf(repository, backup, best.snapshots)
   return {
     backup: {
       Volume: owner.name,
@@ -472,6 +474,7 @@ export async function chooseBackup(
       IsVerified: backup.VerifiedAtMs !== undefined && doubt === undefined,
       IsDump: backup.IsDump === true,
       ...(backup.Bytes !== undefined && { Bytes: backup.Bytes }),
+      ...(snapshot && { IdRange: idRangeOfSnapshot(snapshot) }),
     },
     warnings,
     shrunkenRun: shrunkenRunOf(best, listings, query),

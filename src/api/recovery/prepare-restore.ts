@@ -120,7 +120,7 @@ export function prepareRestore(
     IsCopied && node !== null
       ? startTransfer(group, { Id, To: node.id, Cause, StartedAt: Now }, (volume) =>
           transferSourceOf(sourceOf(volume)),
-        )
+        ).map(([volume, body]) => [volume, withContents(body, sourceOf(volume))] as const)
       : group.volumes.map((volume) => [volume, adopt(volume, sourceOf(volume), node)] as const)
   return { plan, bodies }
 }
@@ -203,6 +203,14 @@ function transferSourceOf(source: RestoreSource): TransferSource {
   }
   const { Target, Repository, Snapshot, TakenAt } = source.backup
   return { Kind: 'backup', Target, Repository, Snapshot, TakenAt }
+}
+
+/** Adds to a volume's new transfer what is known of its backup. */
+function withContents(body: Volume, source: RestoreSource): Volume {
+  if (source.kind !== 'backup' || body.Transfer === undefined) return body
+  const { Bytes, IdRange } = source.backup
+  if (Bytes === undefined || IdRange === undefined) return body
+  return { ...body, Transfer: { ...body.Transfer, Contents: { Bytes, IdRange } } }
 }
 
 function requireCopyable(

@@ -50,6 +50,7 @@ const requestSchema = z
           IsVerified: z.boolean(),
           IsDump: z.boolean(),
           Bytes: z.number().exactOptional(),
+          IdRange: z.string().exactOptional(),
         }),
       )
       .optional(),

@@ -13,10 +13,10 @@ import {
 import type { ClusterView } from '#model/observed.ts'
 import { volumeById } from '#model/volumes/volume.ts'
 import type { ApiContext } from '../server/api-context.ts'
-import { isRecovered, listOnTarget, type BackupListing } from './backup-listing.ts'
+import { isRecovered, listOnTarget, unasked, type BackupListing } from './backup-listing.ts'
 
-/** What the targets have shown to one command, by the id of each repository. */
-export type CommandListings = Map<string, BackupListing>
+/** What one command has asked the targets, by the id of each repository. Its requests may overlap. */
+export type CommandListings = Map<string, Promise<BackupListing>>
 
 /** One volume's backup in a run. */
 export interface RunMember {
@@ -56,19 +56,13 @@ export async function listOnce(
   repository: BackupRepository,
   known: CommandListings | undefined,
 ): Promise<BackupListing> {
-  const earlier = known?.get(idOf(repository))
+  const asked = known?.get(idOf(repository))
+  const earlier = asked && (await asked)
   if (earlier?.repository === repository && earlier.errors.size === 0) return earlier
-  return listOnTarget(context, view, repository)
+  const listing = listOnTarget(context, view, repository)
+  known?.set(idOf(repository), listing)
+  return listing
 }
-
-/** Returns the listing that the catalog alone gives. */
-const unasked = (repository: BackupRepository): BackupListing => ({
-  repository,
-  backups: repository.Backups,
-  unlisted: [],
-  errors: new Map(),
-  unreadable: new Map(),
-})
 
 /**
  * Returns the run of each backup of a listing that was taken with other volumes.
@@ -92,11 +86,10 @@ export async function listRuns(
     const isInUse = volumeById(view.catalog, sourceVolumeIdOf(repository)) !== undefined
     if (known === undefined || !isInUse) return unasked(repository)
     if (!known.has(idOf(repository)) && own.errors.size === 0) {
-      known.set(idOf(repository), await listOnTarget(context, view, repository))
+      known.set(idOf(repository), listOnTarget(context, view, repository))
     }
     return known.get(idOf(repository)) ?? unasked(repository)
   }
-  known?.set(idOf(own.repository), own)
   const listings = [own, ...(await pMap(others, listingOf, { concurrency: maxConcurrentListings }))]
 
   const complete = backupsOfCompleteRuns(listings.map((it) => ({ Target, Backups: it.backups })))

@@ -22,6 +22,11 @@ export const runTag = (run: string): string => `run=${run}`
 /** Returns the id of the run that has stored a snapshot. It reverses `runTag`. */
 export const runOfSnapshot = (snapshot: TargetSnapshot | undefined): string | undefined =>
   snapshot?.tags.find((it) => it.startsWith(runTag('')))?.slice(runTag('').length)
+/** The tag of the snapshots from an engine with `userns-remap`. */
+export const idRangeTag = (idRange: string): string => `userns=${idRange}`
+/** Returns the `UID.GID` by which the owners in a snapshot are shifted, or ''. It reverses `idRangeTag`. */
+export const idRangeOfSnapshot = ({ tags }: Pick<TargetSnapshot, 'tags'>): string =>
+  tags.find((it) => it.startsWith(idRangeTag('')))?.slice(idRangeTag('').length) ?? ''
 /** The tag of the snapshots that a cluster has stored. */
 export const clusterTag = (cluster: string): string => `cluster=${cluster}`
 

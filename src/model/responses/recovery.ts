@@ -14,6 +14,8 @@ export interface ChosenBackup {
   readonly IsDump: boolean
   /** The size of its data, if that is known. */
   readonly Bytes?: number
+  /** `UID.GID` of the `userns-remap` under which it was taken, or empty. Absent unless its target has shown it. */
+  readonly IdRange?: string
 }
 
 /** One copy on a node's disk that was chosen for one volume. */

@@ -34,6 +34,13 @@ export type TransferSource =
       readonly TakenAt: string
     }
 
+/** What a manager knows of a backup, so that the destination need not ask restic. */
+export interface BackupContents {
+  readonly Bytes: number
+  /** `UID.GID` of the `userns-remap` under which it was taken; empty without that. */
+  readonly IdRange: string
+}
+
 /** Why a volume is transferred. Only a `failover` continues while the home is down. */
 export type TransferCause = 'move' | 'drain' | 'restore' | 'failover'
 
@@ -63,7 +70,7 @@ export interface Resumption {
   readonly Holds: number
 }
 
-/** A transfer in progress. All volumes that move together have an equal one, apart from `Source` and `Device`. */
+/** A transfer in progress. All volumes that move together have an equal one, apart from `Source`, `Contents` and `Device`. */
 export interface Transfer {
   /**
    * The id of this attempt. Each attempt has its own, so that no node or leader takes a late report
@@ -75,6 +82,8 @@ export interface Transfer {
   /** Since when the transfer waits for a node. RFC 3339. */
   readonly WaitingAt?: string
   readonly Source: TransferSource
+  /** Of a source that is a backup, if they are known. */
+  readonly Contents?: BackupContents
   /** The directory that a spec names for this volume. The destination takes a path from nothing else. */
   readonly Device?: string
   readonly To: NodeId

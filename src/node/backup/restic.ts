@@ -365,12 +365,13 @@ export class Restic {
    * Writes the paths of a snapshot into the folder `target`, and reads them back to verify them. It
    * takes no lock, so neither a dead node's lock nor read-only credentials prevent it.
    *
-   * @param isResumed - `target` is not empty. Needs `canResumeRestore`.
+   * @param mode - `resumed`: `target` is not empty, which needs `canResumeRestore`. `brief`: the run has
+   *   only the time limit of a query.
    */
-  async restore(id: string, target: string, isResumed = false): Promise<void> {
+  async restore(id: string, target: string, mode?: 'resumed' | 'brief'): Promise<void> {
     const args = ['restore', id, '--no-lock', '--verify', '--target', target]
-    if (isResumed) args.push('--overwrite=always', '--delete')
-    await this.#restore(args, target)
+    if (mode === 'resumed') args.push('--overwrite=always', '--delete')
+    await this.#restore(args, target, mode !== 'brief')
   }
 
   /** Like `restore`, for only the files with these names, and without reading them back. */
@@ -379,10 +380,10 @@ export class Restic {
     await this.#restore(['restore', id, '--no-lock', '--target', target, ...includes], target)
   }
 
-  async #restore(args: readonly string[], target: string): Promise<void> {
+  async #restore(args: readonly string[], target: string, movesData = true): Promise<void> {
     await mkdir(target, { recursive: true, mode: 0o700 })
     const files = { access: 'copy', write: [target] } as const
-    await this.#run(args, { movesData: true, files, output: () => {} })
+    await this.#run(args, { movesData, files, output: () => {} })
   }
 
   /** Whether a restore compares the content of existing files, and fetches only what differs. */

@@ -3,8 +3,10 @@
 import { chmod, opendir, rename, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isFault } from '#mesh/base/mesh-error.ts'
+import { dumpTag, idRangeOfSnapshot } from '#model/backup/retention.ts'
 import { humanBytes } from '#model/formats/units.ts'
 import { dataRemedies } from '#model/remedies.ts'
+import type { BackupContents } from '#model/volumes/transfer.ts'
 import { diskUsage, emptyFolder, removeTree, usableBytes } from '../copy/programs.ts'
 import { hasEntries } from '../volumes/volume-files.ts'
 import { withoutDamagedPacks } from './filtered-repository.ts'
@@ -15,6 +17,8 @@ import { isDamagedData, type Restic } from './restic.ts'
 export interface RestoreRequest {
   /** The id of a snapshot, or its first digits. */
   readonly snapshot: string
+  /** What a manager knows of the snapshot. Without it, restic is asked. */
+  readonly contents?: BackupContents | undefined
   /** A folder that is empty, or has what an interrupted restore has left. It is replaced by the backup's `_data`, or receives its `dump`. */
   readonly folder: string
   /** `UID.GID` of this engine's `userns-remap`; empty without it. */
@@ -32,6 +36,8 @@ export interface RestoreRequest {
 type RestoredEntry = '_data' | 'dump'
 
 const progressIntervalMs = 3000
+/** Largest backup that is first tried in one run of restic. Beyond it, the other runs cost little beside the data. */
+const maxSmallBytes = 64 << 20
 
 /**
  * Restores a snapshot and verifies it.
@@ -44,9 +50,12 @@ export const restoreInto = (restic: Restic, request: RestoreRequest): Promise<vo
 
 async function restore(restic: Restic, request: RestoreRequest): Promise<void> {
   const { folder, signal } = request
-  const id = await findSnapshot(restic, request)
-  await restic.prepareRestore()
-  if ((await writeSnapshot(restic, id, request)) === 'dump') return chmod(folder, 0o755)
+  if (!(await writeSmallSnapshot(restic, request))) {
+    const id = await findSnapshot(restic, request)
+    await restic.prepareRestore()
+    await writeSnapshot(restic, id, request)
+  }
+  if ((await restoredEntryOf(request)) === 'dump') return chmod(folder, 0o755)
 
   // Only a rename keeps the owner, mode and attributes of the top folder.
   const outer = `${folder}.restic`
@@ -66,7 +75,31 @@ export async function restoreForTrial(
   restic: Restic,
   request: RestoreRequest,
 ): Promise<RestoredEntry> {
-  return await writeSnapshot(restic, await findSnapshot(restic, request), request)
+  await writeSnapshot(restic, await findSnapshot(restic, request), request)
+  return await restoredEntryOf(request)
+}
+
+/**
+ * Tries to restore a small snapshot that is known to fit in one brief run of restic, and returns whether it did.
+ * A false index cannot change the data, which restic verifies. It can only fail the run, or exceed its time limit.
+ * The full steps then repair the index, or name the cause.
+ */
+async function writeSmallSnapshot(restic: Restic, request: RestoreRequest): Promise<boolean> {
+  const { snapshot, contents, folder, idRange, onProgress } = request
+  if (contents === undefined || contents.IdRange !== idRange) return false
+  const { Bytes: bytes } = contents
+  if (bytes > Math.min(maxSmallBytes, await usableBytes(folder))) return false
+  if (await hasEntries(folder)) return false
+
+  onProgress?.(0, bytes)
+  try {
+    await restic.restore(snapshot, folder, 'brief')
+  } catch (error) {
+    if (isFault(error, 'backup/failed')) return false
+    throw error
+  }
+  onProgress?.(bytes, bytes)
+  return true
 }
 
 /** Returns the full id of the requested snapshot. It throws unless the snapshot exists and fits this engine. */
@@ -75,19 +108,14 @@ async function findSnapshot(restic: Restic, request: RestoreRequest): Promise<st
   if (snapshot === undefined) {
     throw backupFault(`the target no longer has backup ${request.snapshot}`)
   }
-  const range = snapshot.tags.find((tag) => tag.startsWith('userns=')) ?? 'userns='
-  if (!snapshot.tags.includes('dump') && range !== `userns=${request.idRange}`) {
+  if (!snapshot.tags.includes(dumpTag) && idRangeOfSnapshot(snapshot) !== request.idRange) {
     throw backupFault('the backup is from an engine that maps other user ids (userns-remap)')
   }
   return snapshot.id
 }
 
 /** Writes a snapshot into the request's folder, if the disk has room for it. */
-async function writeSnapshot(
-  restic: Restic,
-  id: string,
-  request: RestoreRequest,
-): Promise<RestoredEntry> {
+async function writeSnapshot(restic: Restic, id: string, request: RestoreRequest): Promise<void> {
   const { folder, signal, onProgress } = request
   const bytes = await restic.sizeOf(id)
   const isResumed = (await hasEntries(folder)) && (await restic.canResumeRestore())
@@ -110,7 +138,7 @@ async function writeSnapshot(
     await view.restore(id, folder)
   }
   try {
-    await restic.restore(id, folder, isResumed)
+    await restic.restore(id, folder, isResumed ? 'resumed' : undefined)
   } catch (error) {
     if (!isDamagedData(error)) throw error
     // If no intact copy exists, the first error is the better explanation.
@@ -121,21 +149,20 @@ async function writeSnapshot(
     stopWatching?.()
   }
   onProgress?.(bytes, bytes)
-  return await restoredEntryOf(folder, request.snapshot, request.isOfMount)
 }
 
 /**
  * Returns the only entry of a folder into which a snapshot was restored. Any home of the volume may
  * have written that snapshot, and a link in place of the entry would lead to the files of this node.
+ * The live backup of a bind mount has the folder's own name, and is renamed to `_data`.
  *
- * @param isOfMount - The live backup of a bind mount has the folder's own name. It is renamed to `_data`.
  * @throws MeshError `backup/failed` unless it is the folder `_data` or the regular file `dump`.
  */
-async function restoredEntryOf(
-  folder: string,
-  snapshot: string,
-  isOfMount = false,
-): Promise<RestoredEntry> {
+async function restoredEntryOf({
+  folder,
+  snapshot,
+  isOfMount,
+}: RestoreRequest): Promise<RestoredEntry> {
   await using entries = await opendir(folder)
   const entry = await entries.read()
   const isAlone = (await entries.read()) === null

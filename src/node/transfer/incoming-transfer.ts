@@ -8,6 +8,7 @@ import { nodeById } from '#model/node.ts'
 import type { TransferRecord } from '#model/observed.ts'
 import {
   firstIdOf,
+  type BackupContents,
   type CopyOnNode,
   type Transfer,
   type TransferSource,
@@ -56,6 +57,7 @@ import { readState, writeState, type DestinationState, type UndoRecord } from '.
 export interface BackupFill {
   readonly volume: VolumeView
   readonly source: Extract<TransferSource, { readonly Kind: 'backup' }>
+  readonly contents: BackupContents | undefined
   /**
    * The folder to fill. It becomes `_data`, with its owner and mode. It may hold what an
    * interrupted fill has left.
@@ -347,6 +349,7 @@ export class IncomingTransfer {
         await fillFromBackup({
           volume,
           source,
+          contents: volume.body.Transfer?.Contents,
           folder: paths.incoming,
           idRange,
           signal,

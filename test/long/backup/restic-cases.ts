@@ -504,6 +504,32 @@ export function testWorker({ servesSftp = true } = {}): void {
     assert.equal(accepted.mock.callCount(), 1)
   })
 
+  test('a small backup is restored by one run, and an index that is lost or unreadable is repaired', async () => {
+    await using setup = await startProxy(null)
+    const { temp, dir, direct, worker } = setup
+    const restic = new Restic(direct(folder))
+    await restic.prepare()
+    await writeFile(join(temp, '_data/file'), 'content')
+    const { id: snapshot } = await restic.backup({ cwd: temp, paths: ['_data'] })
+    const { signal } = new AbortController()
+    const restore = async (name: string): Promise<string> => {
+      const out = join(temp, name)
+      await mkdir(out)
+      const contents = { Bytes: 7, IdRange: '' }
+      await restoreInto(worker, { snapshot, contents, folder: out, idRange: '', signal })
+      return readFile(join(out, 'file'), 'utf8')
+    }
+
+    const index = join(dir, folder, 'index')
+    const before = await readdir(index)
+    assert.equal(await restore('sound'), 'content')
+    assert.deepEqual(await readdir(index), before, 'the index is not rebuilt')
+    shellIn(index, 'rm ./*')
+    assert.equal(await restore('lost'), 'content')
+    await writeFile(join(index, 'a'.repeat(64)), randomBytes(100))
+    assert.equal(await restore('unreadable'), 'content')
+  })
+
   test('a restore passes over damaged copies of its data, and fails without an intact copy', async () => {
     await using setup = await startProxy(null)
     const { temp, dir, direct, worker } = setup
@@ -526,7 +552,8 @@ export function testWorker({ servesSftp = true } = {}): void {
     const out = join(temp, 'out')
     await mkdir(out)
     const { signal } = new AbortController()
-    const request = { snapshot, folder: out, idRange: '', signal, onProgress: () => {} }
+    const contents = { Bytes: 200_000, IdRange: '' }
+    const request = { snapshot, contents, folder: out, idRange: '', signal, onProgress: () => {} }
     await restoreInto(worker, request)
     for (const [at, bytes] of files.entries()) {
       assert.deepEqual(await readFile(join(out, `${at}`)), bytes)

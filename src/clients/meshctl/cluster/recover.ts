@@ -1,5 +1,6 @@
 // `cluster recover`: the state and then every volume of a lost cluster.
 import { randomUUID } from 'node:crypto'
+import pMap from 'p-map'
 import { quoteShellWord } from '#model/formats/shell-words.ts'
 import { countOf, listOf } from '#model/formats/words.ts'
 import { imageTitle } from '#model/images/report.ts'
@@ -51,6 +52,8 @@ interface RecoverySession extends Session {
  * reboot, or for a new leader.
  */
 const maxOutageMinutes = 2
+/** Most volumes whose backups are looked up at once. Each costs a run of restic. */
+const maxConcurrentPlans = 4
 
 /**
  * `cluster recover`: restores the state of a lost cluster from the backup target at `Address`, and
@@ -284,16 +287,13 @@ async function planFailovers(
   volumes: readonly LostVolume[],
   At: string | undefined,
 ): Promise<VolumeRestorePlan[]> {
-  const plans: VolumeRestorePlan[] = []
-  for (const { ID, NodeID: Node } of volumes.filter(({ FoundOn }) => FoundOn === undefined)) {
-    const options = { query: { command }, body: { At, Node } }
-    const planning = client.call('POST /mesh/volumes/{}/failover', ID, options)
-    await planning.then(
-      (plan) => plans.push(plan),
-      () => {},
-    )
-  }
-  return plans.filter(({ ShrunkenRun }) => ShrunkenRun === undefined)
+  const plan = ({ ID, NodeID: Node }: LostVolume): Promise<VolumeRestorePlan | null> =>
+    client
+      .call('POST /mesh/volumes/{}/failover', ID, { query: { command }, body: { At, Node } })
+      .catch(() => null)
+  const waiting = volumes.filter(({ FoundOn }) => FoundOn === undefined)
+  const plans = await pMap(waiting, plan, { concurrency: maxConcurrentPlans })
+  return plans.filter((it) => it !== null).filter(({ ShrunkenRun }) => ShrunkenRun === undefined)
 }
 
 const timeOf = ({ BackupAt }: LostVolume): number => Date.parse(BackupAt ?? '') || 0

@@ -1,6 +1,6 @@
 // The first step of a backup: stores one snapshot for each repository of a run.
 import { isFault } from '#mesh/base/mesh-error.ts'
-import { clusterTag, dumpTag, runTag } from '#model/backup/retention.ts'
+import { clusterTag, dumpTag, idRangeTag, runTag } from '#model/backup/retention.ts'
 import {
   maxUnpausedWriters,
   type RunResult,
@@ -194,5 +194,5 @@ async function contentTags(
   if (name === 'dump' && !isLive) return [dumpTag]
   // With `userns-remap`, the owners on disk are shifted by these ids.
   const idRange = idRangeOf(await requireEngine(context).volumes.dataRoot())
-  return idRange === '' ? [] : [`userns=${idRange}`]
+  return idRange === '' ? [] : [idRangeTag(idRange)]
 }

@@ -31,6 +31,21 @@ test('a restore states the age of the newest good backup, and changes nothing un
   assert.match((await restore('--as', 'data')).err, /already exists/)
 })
 
+test('a restore tells its node the size and the id range of the backup', async () => {
+  await using cluster = await startCluster()
+  cluster.addTarget('offsite')
+  const id = cluster.addVolume('data')
+  const snapshot = snapshotOf('a', 5, 'userns=1000.1000')
+  cluster.addBackups('offsite', 'data', [snapshot], {
+    Backups: [{ ...toBackup(snapshot), Bytes: 7 }],
+  })
+
+  const restore = (body: object) => cluster.api.call('POST', `/mesh/volumes/${id}/restore`, body)
+  const { Backups: Confirmed } = (await restore({})).json as VolumeRestorePlan
+  await restore({ Confirmed })
+  assert.deepEqual(cluster.volumes()[0]?.Transfer?.Contents, { Bytes: 7, IdRange: '1000.1000' })
+})
+
 test('a kept folder is restored from a backup that mesh.backup.include took before it had a home', async () => {
   await using cluster = await startCluster()
   cluster.addTarget('offsite')

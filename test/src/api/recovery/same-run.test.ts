@@ -189,3 +189,14 @@ test('the failovers of one command share what the target has shown', async (t) =
   await restoreNode(cluster)
   assert.equal(mock.callCount(), 2)
 })
+
+test('failovers of one command that overlap ask the target only once too', async (t) => {
+  await using cluster = await startStack({})
+  const { api } = cluster
+  api.mesh.setMember(cluster.node(1), 'dead')
+  const targets: FakeTargets = cluster.targets
+  const { mock } = t.mock.method(targets, 'get')
+  const plan = (name: string) => api.call('POST', `/mesh/volumes/${name}/failover?command=1`, {})
+  const plans = await Promise.all(['files', 'rows', 'files'].map(plan))
+  assert.deepEqual([...plans.map(({ status }) => status), mock.callCount()], [200, 200, 200, 2])
+})
