@@ -5,6 +5,7 @@ import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { planGrants, type DerivePassword } from '#model/backup/planning/grants.ts'
 import { runRecordPrefix, type RunRecord } from '#model/backup/run-record.ts'
 import type { ClusterView } from '#model/observed.ts'
+import { splitIntoBatches } from '#model/transactions.ts'
 import { decodeRunRecord } from '#wire/backup-record.ts'
 import { ClockStepMeter } from '../leader/clock-step-meter.ts'
 import { whileLeader, type LeaderTerm, type WhileLeaderDeps } from '../leader/while-leader.ts'
@@ -67,7 +68,7 @@ class BackupLoop {
     else if (catalog.index === this.#idle.index && nowMs < this.#idle.untilMs) return
 
     const transactions = [
-      ...planGrants(catalog, derivePassword).map((change) => [change]),
+      ...splitIntoBatches(planGrants(catalog, derivePassword)),
       ...planBackups({
         catalog,
         leader: node.self,
