@@ -6,7 +6,7 @@
 #              MESHCTL_SHA256  that file's sum, from the release's SHA256SUMS
 #              SITE            the site's host name
 #   secrets    DEPLOY_CA, DEPLOY_CERT, DEPLOY_KEY  the three files of `meshctl user add`
-#              DB_PASSWORD     the value that you have deployed
+#              DB_PASSWORD, DB_URL                 the values that you have deployed
 name: Deploy
 
 on:
@@ -49,6 +49,7 @@ jobs:
           DEPLOY_KEY: ${{ secrets.DEPLOY_KEY }}
           SITE: ${{ vars.SITE }}
           DB_PASSWORD: ${{ secrets.DB_PASSWORD }}
+          DB_URL: ${{ secrets.DB_URL }}
         run: |
           # The key stays outside the checkout, so that no build can copy it into the image.
           export MESH_TLS_DIR="$RUNNER_TEMP/key"

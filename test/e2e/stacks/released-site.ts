@@ -29,18 +29,21 @@ export interface SiteVisit {
 /** The stack `released` behind the edge. */
 export class ReleasedSite {
   readonly #fixture: EngineFixture
+  readonly #host: string
   #requests = 0
   /** The time between two requests of the visitor. */
   pauseMs = 50
   /** Makes each request of the load a POST to this prefix and a unique number, instead of a GET for the first page. */
   postPrefix: string | null = null
 
-  private constructor(fixture: EngineFixture) {
+  /** @param host - Another host, to visit a site that the caller deploys. */
+  constructor(fixture: EngineFixture, host: string = releasedHost) {
     this.#fixture = fixture
+    this.#host = host
   }
 
-  /** Enables the edge, deploys the first release, and waits until every node answers with `answer`. */
-  static async start(fixture: EngineFixture, file: string, answer: string): Promise<ReleasedSite> {
+  /** Enables the edge on the ports that the visitor uses. */
+  static async enableEdge(fixture: EngineFixture): Promise<void> {
     const [n1] = fixture.machines
     await ok(
       n1,
@@ -50,15 +53,24 @@ export class ReleasedSite {
       `web=${httpsPort - 1},websecure=${httpsPort}`,
     )
     await ok(n1, 'edge', 'enable')
+  }
 
+  /** Enables the edge, deploys the first release, and waits until every node answers with `answer`. */
+  static async start(fixture: EngineFixture, file: string, answer: string): Promise<ReleasedSite> {
+    await ReleasedSite.enableEdge(fixture)
     const site = new ReleasedSite(fixture)
     const { code, output } = await site.deploy(file)
     assert.equal(code, 0, output)
+    await site.waitForAnswer(answer)
+    return site
+  }
+
+  /** Waits until every node answers the first page with `answer`. */
+  async waitForAnswer(answer: string): Promise<void> {
     await waitFor('every node serves the site', async () => {
-      for (const _ of fixture.machines) assert.equal((await site.#visit()).answer, answer)
+      for (const _ of this.#fixture.machines) assert.equal(await this.get('/'), answer)
       return true
     })
-    return site
   }
 
   /**
@@ -111,8 +123,8 @@ export class ReleasedSite {
     const atMs = performance.now()
     const outcome = await this.#fixture
       .connect(machines[this.#requests++ % machines.length] ?? machines[0], httpsPort)
-      .then(startTls)
-      .then((socket) => send(socket, { host: releasedHost }, timeoutMs, path))
+      .then((socket) => startTls(socket, this.#host))
+      .then((socket) => send(socket, { host: this.#host }, timeoutMs, path))
       .then(outcomeOf, (error: unknown) => ({ answer: String(error) }))
     return { path, atMs, durationMs: performance.now() - atMs, ...outcome }
   }
@@ -131,8 +143,8 @@ function outcomeOf({ status, body }: { readonly status: number; readonly body: s
 }
 
 /** Completes the handshake. On a socket from another process, a request that is written earlier often fails. */
-async function startTls(socket: Socket): Promise<Socket> {
-  const secure = connect({ socket, servername: releasedHost, rejectUnauthorized: false })
+async function startTls(socket: Socket, servername: string): Promise<Socket> {
+  const secure = connect({ socket, servername, rejectUnauthorized: false })
   await once(secure, 'secureConnect')
   return secure
 }

@@ -69,7 +69,8 @@ DATABASES = {'default': {
 }}
 `
 
-const sourcesOf = (tag: string): Record<string, string> => ({
+/** Returns the shop's files, by path. */
+export const shopSources = (tag: string): Record<string, string> => ({
   Dockerfile: `FROM django
 ENV DJANGO_SETTINGS_MODULE=shop.settings
 WORKDIR /app
@@ -109,7 +110,7 @@ export async function buildShop(
   machines: readonly Machine[] = fixture.machines,
 ): Promise<void> {
   const dir = join(fixture.dir, `shop-${tag}`)
-  for (const [path, text] of [...Object.entries(sourcesOf(tag)), ...Object.entries(additions)]) {
+  for (const [path, text] of [...Object.entries(shopSources(tag)), ...Object.entries(additions)]) {
     await mkdir(dirname(join(dir, path)), { recursive: true })
     await writeFile(join(dir, path), text, { flag: 'a' })
   }
