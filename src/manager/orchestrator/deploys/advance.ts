@@ -110,6 +110,9 @@ export function noteOutcomes(changeSet: ChangeSet): void {
   })
 }
 
+const isCrash = (it: TaskView): boolean =>
+  hasEndedByItself(it) && !wasInterrupted(it) && it.state !== 'complete'
+
 /**
  * Finds the failed task of a service whose restart policy starts no other, as after a script. For a new service
  * in the place of another, and in a retry, any failed task counts, as in an update.
@@ -120,8 +123,6 @@ function findFinalFailure(changeSet: ChangeSet, service: DeployMember): TaskView
   const own = newestFirst(tasks).filter(({ specVersion }) => specVersion >= service.updateVersion)
   if (JobStatus !== undefined) return undefined
 
-  const isCrash = (it: TaskView): boolean =>
-    hasEndedByItself(it) && !wasInterrupted(it) && it.state !== 'complete'
   if (Deploy.IsNew && Deploy.IsSuccessor) return own.find(isCrash)
 
   const isOfThisTurn = (it: TaskView): boolean =>
