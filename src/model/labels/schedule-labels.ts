@@ -180,7 +180,14 @@ function compileInterval(text: string): NextRun | string {
 function compileCron(pattern: string, timezone: string): NextRun | string {
   try {
     const cron = new Cron(pattern, { timezone, mode: '5-or-6-parts', sloppyRanges: true })
-    const next: NextRun = (afterMs) => cron.nextRun(new Date(afterMs))?.getTime() ?? null
+    // A plan asks the same for each volume, and an answer takes a tenth of a millisecond.
+    let last: { readonly afterMs: number; readonly nextMs: number | null } | undefined
+    const next: NextRun = (afterMs) => {
+      if (last?.afterMs !== afterMs) {
+        last = { afterMs, nextMs: cron.nextRun(new Date(afterMs))?.getTime() ?? null }
+      }
+      return last.nextMs
+    }
     return next(0) === null ? 'no date matches it' : next
   } catch (error) {
     const reason = errorMessage(error).replace(/^CronPattern: |\.$/g, '')
