@@ -47,6 +47,9 @@ export type PlaceEngine = Pick<
   'dataRoot' | 'inspect' | 'findHiddenFiles' | 'journalsOf'
 >
 
+/** How many volumes are looked up at once. Those share a list of the containers, and one of the mounts. */
+export const openingConcurrency = 50
+
 /**
  * Describes a place without any check. Its folder may be missing.
  *

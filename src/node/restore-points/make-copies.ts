@@ -17,7 +17,7 @@ import {
 } from '../data/consistent-copy.ts'
 import type { CopyContext, Quieting } from '../data/consistent-copy.ts'
 import { whilePaused } from '../data/pause.ts'
-import { requireTaskView, type Place } from '../data/place.ts'
+import { openingConcurrency, requireTaskView, type Place } from '../data/place.ts'
 import { PointCopy } from '../data/saved-copies.ts'
 import { retainedIdsOf, openCopiedVolume, type StepContext } from './step-context.ts'
 
@@ -32,9 +32,6 @@ const tiny = { bytes: 1024 ** 2, entries: 100 }
 
 /** Pause between two updates of copies that wait for the deploy, as during a long pull. */
 const refreshMs = 15_000
-
-/** How many volumes are looked up at once. Those share a list of the containers, and one of the mounts. */
-const openingConcurrency = 50
 
 function openCopy(place: Place, { Id }: RestorePoint, context: StepContext): Promise<PointCopy> {
   const retainedIds = retainedIdsOf(context.catalog()).difference(new Set([Id]))

@@ -1,6 +1,7 @@
 // Produces what restic reads of each volume of a run: a consistent copy, a dump, or the live files.
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import pMap from 'p-map'
 import { volumeOfMount } from '#model/backup/planning/included-mounts.ts'
 import { sourceVolumeIdOf } from '#model/backup/repository.ts'
 import { cleanPath } from '#model/formats/posix-path.ts'
@@ -15,6 +16,7 @@ import { diskUsage, queryTree } from '../../copy/programs.ts'
 import { whilePaused, writersOf, type QuietStep } from '../../data/pause.ts'
 import {
   isHostFolder,
+  openingConcurrency,
   openMountPlace,
   openPlace,
   requireTaskView,
@@ -74,17 +76,31 @@ export async function stageVolumes(
   context: BackupContext,
 ): Promise<Map<string, StagedData | Error>> {
   const staged = new Map<string, StagedData | Error>()
-  const toCopy: VolumeSource[] = []
-  for (const [name, ofVolume] of Map.groupBy(items, ({ Name }) => Name)) {
+  const open = async ([name, ofVolume]: [string, RunItem[]]): Promise<VolumeSource[]> => {
     const [digest, ...others] = new Set(ofVolume.map((it) => context.copies.digestOfBase(it)))
     const storedDigest = others.length === 0 ? digest : undefined
     try {
       const source = { ...(await findSource(ofVolume[0] as RunItem, context)), storedDigest }
-      const data = await stageAlone(source, context)
-      if (data === null) toCopy.push(source)
-      else staged.set(name, data)
+      if (isCopied(source)) await requireTaskView(requireEngine(context).volumes, source.place)
+      return [source]
     } catch (error) {
       staged.set(name, error as Error)
+      return []
+    }
+  }
+  const byVolume = Map.groupBy(items, ({ Name }) => Name)
+  const sources = await pMap(byVolume, open, { concurrency: openingConcurrency })
+
+  // These steps start programs, so they run one at a time.
+  const toCopy: VolumeSource[] = []
+  for (const source of sources.flat()) {
+    try {
+      await requireWantedSize(source, context)
+      const data = isCopied(source) ? null : await stageAlone(source, context)
+      if (data === null) toCopy.push(source)
+      else staged.set(source.item.Name, data)
+    } catch (error) {
+      staged.set(source.item.Name, error as Error)
     }
   }
 
@@ -115,19 +131,19 @@ async function findSource(
   // A daemon that has restarted in a rollback may begin a backup before it goes on with that.
   if (volume.body.HeldForRollback) throw interruption('a rollback is replacing the data')
 
-  const source = { item, volume, place: await openPlace(volumes, volume) }
-  if (isHostFolder(source.place) && item.Run.Dump === undefined && !item.Run.WasBackedUp) {
-    await requireWantedSize(source, context)
-  }
-  return source
+  return { item, volume, place: await openPlace(volumes, volume) }
 }
 
 /** Refuses the first upload of a large folder, such as a media library, unless a label asks for that. */
 async function requireWantedSize(
-  { item, volume, place: { realPath, excluded } }: Omit<VolumeSource, 'storedDigest'>,
+  { item, volume, place }: VolumeSource,
   { signal }: BackupContext,
 ): Promise<void> {
-  if (backupSettingsOf(item.Labels ?? {}).include === 'all') return
+  const { Mount, Run, Labels = {} } = item
+  if (Mount || !isHostFolder(place) || Run.Dump !== undefined || Run.WasBackedUp) return
+  if (backupSettingsOf(Labels).include === 'all') return
+
+  const { realPath, excluded } = place
   const flags = ['--apparent-size', ...sizeExclusions(realPath, excluded)]
   const bytes = await diskUsage(realPath, signal, flags)
   if (bytes <= maxUnaskedBytes) return
@@ -155,6 +171,11 @@ async function requireKnownUsers(source: string, context: BackupContext): Promis
 
 const methodOf = ({ item }: VolumeSource) => backupSettingsOf(item.Labels ?? {}).method
 
+/** Whether a source needs a copy of its present files in any case. */
+const isCopied = (source: VolumeSource): boolean =>
+  (source.item.Run.RestorePoint ?? source.item.Run.Dump) === undefined &&
+  (methodOf(source) !== 'live' || source.place.kind === 'file')
+
 /**
  * Stages a volume as a dump, its restore point or its live files. Returns null if the volume needs a copy instead.
  */
@@ -175,14 +196,11 @@ async function stageAlone(
   // A bound folder appears as `_data` only while a task has it mounted. Of a link that the operator
   // has put there, restic would store only the link.
   const top = await dataFolderOf(place.paths)
-  const wantsLive = methodOf(source) === 'live' && place.kind !== 'file'
   const isInTop =
-    wantsLive &&
-    (await isRealFolder(top)) &&
-    (place.paths.data === place.path || (await hasFiles(top, context)))
+    (await isRealFolder(top)) && (place.paths.data === place.path || (await hasFiles(top, context)))
   await requireTaskView(requireEngine(context).volumes, isInTop ? { ...place, path: top } : place)
   if (isInTop) return stageLive(source, top)
-  return wantsLive && isHostFolder(source.place) ? stageLive(source, place.realPath) : null
+  return isHostFolder(source.place) ? stageLive(source, place.realPath) : null
 }
 
 /** Lets restic read a folder itself. As in a copy, an excluded folder is stored without its content. */
