@@ -10,7 +10,7 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetByName } from '#model/backup/target.ts'
 import { managersOf } from '#model/node.ts'
 import { isPresent, presenceOf } from '#model/observed.ts'
-import { addFastKey } from '#node/backup/fast-key.ts'
+import { addFastKey, createRepository } from '#node/backup/fast-key.ts'
 import { findSnapshot } from '#node/backup/target-session.ts'
 import { removeRestoreScratch, saveImages } from '#node/backup/image-backups.ts'
 import type { ClusterBlobs } from '#node/images/cluster-blobs.ts'
@@ -79,6 +79,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
     shared.log.warn({ err }, 'cannot delete what an interrupted recovery has left'),
   )
 
+  const toStores = options.backupStore.shortcut(streams)
   const scope = new AsyncDisposableStack()
   const locks = scope.use(new RepositoryLocks({ ...shared, streams, removeLocks }))
   const open = (repository: Repository, signal: AbortSignal): Restic =>
@@ -87,6 +88,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
       signal,
       locks,
       addFastKey,
+      createRepository,
       findSnapshot,
     })
   const openFolder: RunningBackups['openFolder'] = (target, folder, signal) =>
@@ -125,7 +127,7 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
     taskAccess,
     access: shared.access,
     openFolder,
-    openRepository: (access, signal) => open(toRepository(access, streams), signal),
+    openRepository: (access, signal) => open(toRepository(access, toStores), signal),
     probeRepository: (access, signal) => probeRepository(toRepository(access, streams), signal),
     listFolders: (access, signal) => listFolders(toRepository(access, streams), signal),
     probeTargets: () => probeTargets(catalog(), streams, clock),
@@ -140,13 +142,16 @@ export function startBackups(options: StartBackupsOptions): RunningBackups {
  * @throws MeshError if a worker has not been granted the folder.
  */
 function reachFolder(
-  { node, store, streams }: StartBackupsOptions,
+  { node, store, streams, backupStore }: StartBackupsOptions,
   target: string,
   folder: string,
 ): Repository {
   const { catalog, observed } = store.view
   const known = backupTargetByName(catalog, target)
-  if (known) return toRepository(accessTo(catalog, known, folder, repositoryPassword), streams)
+  if (known) {
+    const access = accessTo(catalog, known, folder, repositoryPassword)
+    return toRepository(access, backupStore.shortcut(streams))
+  }
   const password = grantedPassword(catalog, target, folder, node.self)
   if (password === undefined) {
     throw interruption(`this node has no access to ${folder} on ${target}`)

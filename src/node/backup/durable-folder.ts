@@ -194,7 +194,7 @@ async function writeAsOwner(
     parent = `/proc/self/fd/${handle.fd}`
     return handle
   }
-  for (const name of dirname(path).split('/')) {
+  for (const name of path.split('/').slice(0, -1)) {
     await mkdir(join(parent, name), { recursive: true })
     await enter(name, folderFlags)
   }

@@ -22,7 +22,7 @@ import { Restic } from './restic.ts'
 import type { BackupStore } from './store.ts'
 import { checkTarget, openTargetSession } from './target-session.ts'
 import type { FileNames, TargetSession } from './target-session.ts'
-import { addFastKey } from './fast-key.ts'
+import { addFastKey, createRepository } from './fast-key.ts'
 import { noRoomFault } from './full-target.ts'
 
 /** What the proxy needs of the daemon. */
@@ -106,17 +106,22 @@ async function admit(
   const access = accessTo(catalog(), allowed.target, folder, repositoryPassword)
   const repository = toRepository(access, streams)
   using limit = deadline(clock, use === 'repair' ? repairTimeoutMs : admitTimeoutMs, closed)
-  const runRestic = async (action: 'prepare' | 'repairIndex'): Promise<void> => {
+  const runRestic = async (action: (restic: Restic) => Promise<void>): Promise<void> => {
     const key = `${target}/${folder}`
     if (access.IsReadOnly) throw new Error('the target is read-only')
     if (preparing.has(key)) {
       throw interruption('the repository is being prepared already')
     }
     preparing.add(key)
-    const restic = new Restic(repository, { signal: limit.signal, locks: deps.locks, addFastKey })
-    await restic[action]().finally(() => preparing.delete(key))
+    const restic = new Restic(repository, {
+      signal: limit.signal,
+      locks: deps.locks,
+      addFastKey,
+      createRepository,
+    })
+    await action(restic).finally(() => preparing.delete(key))
   }
-  if (use === 'repair') await runRestic('repairIndex')
+  if (use === 'repair') await runRestic((restic) => restic.repairIndex())
 
   await using scope = new AsyncDisposableStack()
   const onFull = (reason: string): void => {
@@ -134,7 +139,7 @@ async function admit(
   // restic would report only a status, so the reason why a target is unusable is found here.
   const locks = await checkTarget(upstream, repository, 'locks', limit.signal)
   if (run && (locks.size > 0 || (await upstream.has('config')) !== true)) {
-    await runRestic('prepare')
+    await runRestic((restic) => restic.prepare({ isNew: locks.size === 0 }))
   }
 
   // The session checks its permit again with each request.

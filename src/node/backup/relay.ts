@@ -24,7 +24,6 @@ import {
 
 const batchBytes = 512 * 1024
 const filePattern = /^\/(?:config|(?:data|index|snapshots|locks|keys)\/[\da-f]{64})$/
-const addedPattern = /^\/(?:data|index|snapshots|locks|keys)\//
 const listingPattern = /^\/(?:data|index|snapshots|locks|keys)\/$/
 /** Matches the missing file for which restic asks first, to see whether its rclone has started. */
 const probePattern = /^\/file-\d+$/
@@ -85,7 +84,7 @@ export async function relayRequest(
 
   // A store serves what a backup or a restore needs. To start rclone costs more than a small backup, and a
   // second HTTP/2 hop to it would double the CPU time of a large one.
-  if (isUpload && addedPattern.test(path) && folder?.local && head['content-length']) {
+  if (isUpload && folder?.local && head['content-length']) {
     await folder.local.write(file + suffix, request, Number(head['content-length'])).catch(fail)
     await commitFile(folder, file + suffix, file).catch(fail)
     respondEmpty(request, 200)

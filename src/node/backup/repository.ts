@@ -78,7 +78,8 @@ const storeTimeoutMs = 20_000
 export const proxyTimeoutMs = 90_000
 export const repairTimeoutMs = 3_600_000
 
-type StreamOpener = Pick<NodeStreams, 'open'>
+/** What opens the streams to other nodes. */
+export type StreamOpener = Pick<NodeStreams, 'open'>
 
 /** Returns what it means for a backup that a stream to a store or a manager could not be opened. */
 function faultCodeOf(error: unknown): FaultCode {

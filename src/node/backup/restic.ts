@@ -93,6 +93,8 @@ export interface ResticOptions {
     readMasterKey: () => Promise<Buffer>,
     signal: AbortSignal,
   ) => Promise<void>
+  /** The function of `fast-key.ts`. Without it, or if it returns false, restic creates a repository. */
+  readonly createRepository?: (repository: Repository, signal: AbortSignal) => Promise<boolean>
   /** The function of `target-session.ts`. Without it, `hasSnapshot` finds none. */
   readonly findSnapshot?: (
     repository: Repository,
@@ -228,9 +230,13 @@ export class Restic {
   /**
    * Makes the repository ready for a backup. It creates a missing one, and removes the locks whose
    * owners have ended. For a worker, the manager does both.
+   *
+   * @param isNew - The repository is probably missing. This only saves a run of restic.
    */
-  async prepare(): Promise<void> {
+  async prepare({ isNew = false } = {}): Promise<void> {
     if (this.#repository.address === null) return this.#requestFromManager('add')
+    // restic opens the result next, and knows the cause of a failure best.
+    if (isNew) await this.#createWithFastKey().catch(() => false)
     await this.#clearLocks().catch((error: unknown) => {
       if (!isFault(error, 'backup/no-repository')) throw error
       return this.#init()
@@ -484,7 +490,21 @@ export class Restic {
     return { entries: [], skipped }
   }
 
+  /** Creates a missing repository without restic if its password allows that, and returns whether it has. */
+  async #createWithFastKey(): Promise<boolean> {
+    const { createRepository, signal } = this.#options
+    if (!createRepository || !this.#repository.isPasswordRandom) return false
+    using limit = deadline(systemClock, flushTimeoutMs, signal)
+    return await createRepository(this.#repository, limit.signal)
+  }
+
   async #init(): Promise<void> {
+    if (await this.#createWithFastKey()) {
+      // It counts only once restic has opened it.
+      await this.#run(['cat', 'config', '--no-lock'])
+      return
+    }
+
     await this.#run(['init'])
     await this.#flushNewRepository()
     await this.ensureFastKey()

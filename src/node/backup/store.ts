@@ -1,7 +1,7 @@
 // The server of a `node:` target. It keeps each repository in a folder, and holds no password. It serves
 // only managers, which open it only on a node that the operator has named as a target, and its own node.
 
-import { mkdir, readdir, stat } from 'node:fs/promises'
+import { chown, mkdir, readdir, stat } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { duplexPair, type Duplex } from 'node:stream'
 import QuickLRU from 'quick-lru'
@@ -15,13 +15,13 @@ import { deadline } from '#platform/runtime/deadline.ts'
 import { runProgram } from '#platform/runtime/run-program.ts'
 import { runCopyProgram, usableBytes } from '../copy/programs.ts'
 import { waitForView, type WatchedView } from '../state/wait-for-view.ts'
-import type { NodeStreams, StreamRequest } from '../streams/node-streams.ts'
+import { toRefusal, type NodeStreams, type StreamRequest } from '../streams/node-streams.ts'
 import { serveProgram } from '../streams/pipe.ts'
 import { localFolder, uploadSuffix } from './durable-folder.ts'
 import { findFullError, noRoomFault } from './full-target.ts'
 import { requireProgram } from './program.ts'
 import { relayRequest, serveRequests } from './relay.ts'
-import { storeService } from './repository.ts'
+import { storeService, type StreamOpener } from './repository.ts'
 import { endOfFolders, serveArguments, TargetSession } from './target-session.ts'
 
 /** What the store needs from the daemon. */
@@ -128,6 +128,33 @@ export class BackupStore implements Disposable {
     return session
   }
 
+  /**
+   * Returns an opener whose streams to this store stay in the process. The handshake of a connection
+   * costs more than the requests of a small backup.
+   */
+  shortcut(streams: StreamOpener): StreamOpener {
+    const open: StreamOpener['open'] = async (peer, service, params, signal) => {
+      if (peer !== this.#deps.node.self || service !== storeService) {
+        return streams.open(peer, service, params, signal)
+      }
+
+      const serve = await this.#admit({ peer, params, signal }).catch((error: unknown) => {
+        throw toRefusal(error)
+      })
+      const [ours, theirs] = duplexPair()
+      const close = (): void => {
+        signal.removeEventListener('abort', close)
+        for (const end of [ours, theirs]) end.destroy()
+      }
+      for (const end of [ours, theirs]) end.on('error', () => {}).once('close', close)
+      signal.addEventListener('abort', close)
+      if (signal.aborted) close()
+      serve(ours)
+      return theirs
+    }
+    return { open }
+  }
+
   /** Checks a manager's request, and returns the function that serves the stream. */
   async #admit({ peer, params, signal }: StreamRequest): Promise<(stream: Duplex) => void> {
     const { node, view, clock } = this.#deps
@@ -168,8 +195,10 @@ export class BackupStore implements Disposable {
       if (!isNew) await removeRemains(folder).catch(() => {})
     })
     await requireReadableConfig(folder)
-    // A folder that was created again belongs to root.
-    if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
+    // A new folder is empty, so it needs no program.
+    if (isNew) await chown(folder, storeId, storeId).catch(() => {})
+    // A folder that was created again by hand belongs to root.
+    else if (isFirstUse || (await stat(folder)).uid === 0) await takeFromRoot(folder, signal)
   }
 }
 

@@ -83,9 +83,10 @@ export class FileNames {
     return this.#prefixes.has(Number.parseInt(name.slice(0, 13), 16))
   }
 
-  /** Whether a name begins with these digits, of which there may be 13. */
-  hasPrefix(digits: string): boolean {
-    return [...this.#prefixes].some((it) => it.toString(16).padStart(13, '0').startsWith(digits))
+  /** Counts the names that begin with these digits, of which there may be 13. */
+  countWithPrefix(digits: string): number {
+    const names = Array.from(this.#prefixes, (it) => it.toString(16).padStart(13, '0'))
+    return names.filter((it) => it.startsWith(digits)).length
   }
 }
 
@@ -207,7 +208,7 @@ export class TargetSession implements AsyncDisposable {
    *
    * @throws MeshError `backup/failed` or `backup/interrupted`. The session is then unusable.
    */
-  async addFile(path: string, content: string, signal: AbortSignal): Promise<void> {
+  async addFile(path: string, content: string | Buffer, signal: AbortSignal): Promise<void> {
     const { folder } = this
     const upload = folder ? `${path}-${randomBytes(6).toString('hex')}${uploadSuffix}` : path
     await this.#explained(signal, async () => {
@@ -215,6 +216,7 @@ export class TargetSession implements AsyncDisposable {
       const status = await responseStatus(
         this.request('POST', `/${upload}`, fields).end(content).resume(),
       )
+      if (status === 0) throw interruption('the connection ended')
       if (status !== 200) throw new Error(`cannot write ${path}: status ${status}`)
       if (folder) await commitFile(folder, upload, path)
     })
@@ -253,7 +255,7 @@ export async function findSnapshot(
   signal: AbortSignal,
 ): Promise<boolean> {
   await using session = await openTargetSession(repository, 'read', signal)
-  if (!(await session.list('snapshots', signal)).hasPrefix(id)) return false
+  if ((await session.list('snapshots', signal)).countWithPrefix(id) === 0) return false
   return (await untilAborted(signal, () => session.has('config'))) === true
 }
 
@@ -413,15 +415,27 @@ export async function checkTarget(
  *
  * @throws MeshError `backup/program-missing`, `backup/failed` or `backup/interrupted`.
  */
-export async function checkWrites(repository: Repository, signal: AbortSignal): Promise<void> {
-  const attempt = async (): Promise<void> => {
-    await using session = await openTargetSession(repository, 'read', signal)
-    await session.tryLock(signal)
+export const checkWrites = (repository: Repository, signal: AbortSignal): Promise<void> =>
+  writeToTarget(repository, 'read', signal, (session) => session.tryLock(signal))
+
+/**
+ * Runs `write` in a session of its own. If the server asks for `Content-MD5`, it runs it again in one that sends that.
+ *
+ * @throws As `openTargetSession` and `write`.
+ */
+export function writeToTarget<Result>(
+  repository: Repository,
+  use: 'read' | 'add',
+  signal: AbortSignal,
+  write: (session: TargetSession) => Promise<Result>,
+): Promise<Result> {
+  const attempt = async (): Promise<Result> => {
+    await using session = await openTargetSession(repository, use, signal)
+    return await write(session)
   }
 
-  // A server that asks for `Content-MD5` gets it in the next session.
   const knownCount = digestUrls.size
-  await attempt().catch((error: unknown) =>
+  return attempt().catch((error: unknown) =>
     digestUrls.size > knownCount ? attempt() : Promise.reject(error),
   )
 }

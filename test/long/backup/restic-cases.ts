@@ -21,10 +21,10 @@ import { accessTo } from '#model/backup/planning/grants.ts'
 import { backupTargetsOf, type BackupTarget } from '#model/backup/target.ts'
 import { nameClaim } from '#model/catalog-object.ts'
 import { probeRepository, probeTargets } from '#node/backup/probe-targets.ts'
-import { addFastKey } from '#node/backup/fast-key.ts'
+import { addFastKey, createRepository } from '#node/backup/fast-key.ts'
 import { serveBackupProxy } from '#node/backup/proxy.ts'
 import { repositoryPassword, scanHostKeys, throughManagers } from '#node/backup/repository.ts'
-import { toRepository, type Repository } from '#node/backup/repository.ts'
+import { newTargetPassword, toRepository, type Repository } from '#node/backup/repository.ts'
 import { Restic } from '#node/backup/restic.ts'
 import { restoreInto } from '#node/backup/restore.ts'
 import { BackupStore } from '#node/backup/store.ts'
@@ -45,10 +45,12 @@ import { shellIn } from '#test/support/volumes/file-tree.ts'
 import { LoopDisk } from '#test/support/volumes/loop-disk.ts'
 
 const names = { name: 'volumes/data', password: 'one' }
+/** The fields of a repository that meshd creates without restic. */
+const generated = { name: 'volumes/generated', isPasswordRandom: true }
 
 async function assertRoundTrip(repository: Repository): Promise<void> {
   await using temp = await mkdtempDisposable(join(tmpdir(), 'meshd-restic-'))
-  const restic = new Restic(repository)
+  const restic = new Restic(repository, { createRepository })
   assert.equal(await restic.exists(), false)
   await restic.ensure()
   await mkdir(join(temp.path, '_data'))
@@ -90,7 +92,7 @@ async function assertRoundTrip(repository: Repository): Promise<void> {
   await assertFastKey(repository)
 }
 
-/** Checks that only a random password gets a second key, once, and that restic opens the repository with it. */
+/** Checks that only a random password gets a fast key, once, and that restic opens the repository with it. */
 async function assertFastKey(repository: Repository): Promise<void> {
   let listed = ''
   const listingKeys: typeof runProgram = async (program, args, options) => {
@@ -116,6 +118,7 @@ async function assertFastKey(repository: Repository): Promise<void> {
       .sort()
   }
 
+  if (repository.isPasswordRandom) return assert.deepEqual(await keysAfter(true), ['fast true'])
   assert.deepEqual(await keysAfter(false), ['slow true'])
   for (const _ of [1, 2]) assert.deepEqual(await keysAfter(true), ['fast true', 'slow false'])
 }
@@ -134,15 +137,14 @@ async function startProxy(server: TargetServer | null, storeDir?: string, storeA
   const { path: temp } = scope.use(await mkdtempDisposable(join(tmpdir(), 'meshd-store-')))
   const network = scope.use(new StreamNetwork())
   const cluster = new BackupCluster()
+  const Password = newTargetPassword()
   const setTarget = (fields: Partial<BackupTarget> = {}, secret = server?.secret ?? ''): void => {
     const Spec = { Name: 'keys', Data: Buffer.from(secret).toString('base64') }
     cluster.put('data-name', 'keys', {}, [nameClaim('secret', 'keys')])
     cluster.put('secret', 'keys', { Spec, NameID: 'keys', Revision: 1 })
     const store = { Address: `node:n${storeAt + 1}`, StoreNode: cluster.node(storeAt) }
-    cluster.addTarget(
-      'offsite',
-      server ? { Address: server.address, Secret: 'keys', ...fields } : store,
-    )
+    const place = server ? { Address: server.address, Secret: 'keys', ...fields } : store
+    cluster.addTarget('offsite', { ...place, Password })
   }
   setTarget(
     server?.address.startsWith('sftp') ? { HostKeys: (await hostKeysOf(server)).join('\n') } : {},
@@ -173,7 +175,8 @@ async function startProxy(server: TargetServer | null, storeDir?: string, storeA
   serveBackupProxy({ node, streams, store: backupStore, catalog, locks, clock, log: silentLog })
   const direct = (name: string): Repository => {
     const target = backupTargetsOf(cluster.catalog)[0] ?? assert.fail()
-    return toRepository(accessTo(cluster.catalog, target, name, repositoryPassword), streams)
+    const access = accessTo(cluster.catalog, target, name, repositoryPassword)
+    return toRepository(access, storeAt === 0 ? backupStore.shortcut(streams) : streams)
   }
   const granted = { target: 'offsite', folder, password: direct(folder).password }
   const managers = [2, 0].map((at) => ({ id: cluster.node(at), name: `n${at + 1}` }))
@@ -234,17 +237,22 @@ export function testTargetDisk(): void {
       await using target = await startOnDisk(kind)
       const { setup, disk, write, source } = target
       const manager = new Restic(setup.direct(folder))
-      const assertSurvives = async (id: string, count: number): Promise<void> => {
+      const cutPower = (): void => {
         // The journal then has each name and each deletion, but no content that was not flushed.
         shellIn(disk.path, 'echo >>commit; sync commit')
         disk.cutPower()
         disk.remount(['true'])
+      }
+      const assertSurvives = async (id: string, count: number): Promise<void> => {
+        cutPower()
         assert.equal((await manager.snapshots()).length, count)
         await manager.restore(id, join(setup.temp, 'out'))
         shellIn(setup.temp, 'diff -r _data out/_data && rm -r out')
       }
       await Promise.all(['a', 'b', 'c'].map(write))
       await setup.worker.prepare()
+      cutPower()
+      assert.equal(await manager.exists(), true)
       const first = await setup.worker.backup(source)
       await assertSurvives(first.id, 1)
       await Promise.all(['a', 'b'].map(write))
@@ -308,6 +316,7 @@ export function testManager(): void {
     await using server = await startS3Server()
     const repository = { ...names, address: server.address, secret: server.secret }
     await assertRoundTrip(repository)
+    await assertRoundTrip({ ...repository, ...generated })
     const refused = new Restic(
       { ...repository, secret: 'test-id:wrong' },
       { queryTimeoutMs: 20_000 },
@@ -321,14 +330,55 @@ export function testManager(): void {
     const [hostKeys, otherKeys] = await Promise.all([server, other].map(hostKeysOf))
     const repository = { ...names, address: server.address, secret: server.secret.trim(), hostKeys }
     await assertRoundTrip(repository)
+    await assertRoundTrip({ ...repository, ...generated })
     const refused = new Restic({ ...repository, hostKeys: otherKeys })
     await assert.rejects(refused.exists(), /Host key verification failed/)
   })
 
   test('a node: a backup restores', async () => {
     await using setup = await startProxy(null)
-    await assertRoundTrip(setup.direct('own'))
+    await assertRoundTrip({ ...setup.direct('own'), isPasswordRandom: false })
+    await assertRoundTrip(setup.direct('generated'))
     await assert.rejects(new Restic(setup.direct('other/own')).exists(), /name .* is invalid/)
+  })
+
+  test('a creation that was cut before the config is absent, and its key opens the next one', async () => {
+    await using setup = await startProxy(null)
+    const dir = join(setup.dir, folder)
+    const repository = setup.direct(folder)
+    const restic = new Restic(repository, { createRepository })
+    await restic.prepare()
+    await restic.prepare({ isNew: true })
+    const [left = ''] = await readdir(join(dir, 'keys'))
+    shellIn(dir, 'rm config')
+    assert.equal(await restic.exists(), false)
+
+    await restic.prepare()
+    await restic.backupBytes('state', [Buffer.from('content')])
+    // restic alone reads the folder, with either key.
+    const keys = await readdir(join(dir, 'keys'))
+    assert.deepEqual([keys.length, keys.includes(left)], [2, true])
+    for (const key of keys) {
+      const alone = `RESTIC_PASSWORD=${repository.password} restic --no-cache --key-hint ${key} -r .`
+      shellIn(dir, `${alone} check --read-data`)
+      assert.equal(shellIn(dir, `${alone} dump latest state`), 'content')
+    }
+  })
+
+  test('a repository counts only if restic opens it, and a key of restic is left to restic', async () => {
+    await using setup = await startProxy(null)
+    const damaging: typeof createRepository = async (repository, signal) => {
+      const isCreated = await createRepository(repository, signal)
+      await writeFile(join(setup.dir, repository.name, 'config'), randomBytes(150))
+      return isCreated
+    }
+    const damaged = new Restic(setup.direct('damaged'), { createRepository: damaging })
+    await assert.rejects(damaged.prepare({ isNew: true }), /ciphertext verification failed/)
+
+    await new Restic(setup.direct(folder)).prepare()
+    shellIn(join(setup.dir, folder), 'rm config')
+    assert.equal(await createRepository(setup.direct(folder), new AbortController().signal), false)
+    assert.equal((await readdir(join(setup.dir, folder, 'keys'))).length, 1)
   })
 
   test('an unknown access key is not read as a missing repository', async () => {
@@ -501,6 +551,8 @@ export function testWorker({ servesSftp = true } = {}): void {
     await assertWorkerOnlyAdds(setup)
     const accepted = t.mock.method(setup.network.sockets, 'add')
     await setup.worker.backup({ cwd: setup.temp, paths: ['_data'] })
+    await assertRoundTrip(setup.direct('own'))
+    await assert.rejects(new Restic(setup.direct('other/own')).exists(), /name .* is invalid/)
     assert.equal(accepted.mock.callCount(), 1)
   })
 

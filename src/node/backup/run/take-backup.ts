@@ -39,7 +39,8 @@ export async function takeBackups(
       const all = ofTarget.map((item) => [item, context.open(item)] as const)
       for (const [item, restic] of all) {
         // A repository with a `Base` has worked within a day, and only an earlier attempt can have left a lock.
-        if (!(await keepsBase(item, restic, context)) || context.isResumed) await restic.prepare()
+        if ((await keepsBase(item, restic, context)) && !context.isResumed) continue
+        await restic.prepare({ isNew: item.Backups.length === 0 })
       }
       for (const [item, restic] of all) opened.set(item, restic)
     }

@@ -17,7 +17,7 @@ async function resultOf(isDown: (call: number) => boolean): Promise<unknown> {
   const { signal } = new AbortController()
   const open = () => ({ prepare: call, backupBytes: call, requireCapacity: call })
   const context = { open, clock, signal, log, state: { encode: async () => [] } }
-  const item = { Target: 't', Run: { ID: 'run' } } as RunItem
+  const item = { Target: 't', Backups: [], Run: { ID: 'run' } } as unknown as RunItem
   const results = takeBackups([item], context as unknown as BackupContext)
   await clock.run(600_000)
   return ((await results).get(item) as { Result: string }).Result
