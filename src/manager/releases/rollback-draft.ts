@@ -61,18 +61,16 @@ export function draftRollback(
     const renewed = withTodaysCredentials(withSecrets(earlier, service), present)
     if (service === undefined) {
       own.set(Name, { Spec: renewed, Dependencies, Action: 'update' })
-      const isRemoved = releasedNames.includes(Name) && !services.some(({ name }) => name === Name)
+      const isRemoved = existing === undefined && releasedNames.includes(Name)
       if (isRemoved) undone.push({ Name, Fields: [], IsRemoved: true })
       continue
     }
 
     const { Spec: current, Deploy } = service.body
     const released = lastReleasedOf(catalog, releases, service)
-    const Spec = withOperatorsChoices(
-      renewed,
-      current,
-      released !== undefined && hasCountByHand(catalog, releases, current, released),
-    )
+    const isCountByHand =
+      released !== undefined && hasCountByHand(catalog, releases, current, released)
+    const Spec = withOperatorsChoices(renewed, current, isCountByHand)
     const isChanged = specChanges(current, Spec).length > 0
     const Action = isChanged || Deploy !== undefined ? 'update' : undefined
     own.set(Name, { Spec: isChanged ? Spec : current, Dependencies, ...(Action && { Action }) })

@@ -34,7 +34,7 @@ export function findWayBack(catalog: CatalogReader, owner: string): WayBack | un
 }
 
 /** Finds the restore point from before the last release that has succeeded. Failed hot fixes make later ones. */
-export function findPointBeforeServing(
+export function findPointBeforeLastSuccess(
   catalog: CatalogReader,
   stack: string,
 ): RestorePoint | undefined {

@@ -21,19 +21,16 @@ const maxListingMs = 5 * 60_000
 function awaitDigest(changeSet: ChangeSet, service: DeployMember): void {
   const { Comparison: _answered, IsListing, ...deploy } = service.body.Deploy
   const result = resultOf(changeSet, service)
-  const isHeld = result === undefined && !IsListing
-  if (
-    isHeld &&
+  const record = (Digest: string | null): void =>
+    void withDeploy(changeSet, service, { ...deploy, Digest })
+  if (result !== undefined) return record(result.digest)
+
+  const mayStart =
+    !IsListing &&
     hasWaited(changeSet, service, maxListingHoldMs) &&
     isOnlyListing(changeSet, service)
-  ) {
-    withDeploy(changeSet, service, { ...service.body.Deploy, IsListing: true })
-  } else if (
-    result !== undefined ||
-    hasWaited(changeSet, service, IsListing ? maxListingMs : maxHoldMs)
-  ) {
-    withDeploy(changeSet, service, { ...deploy, Digest: result?.digest ?? null })
-  }
+  if (mayStart) withDeploy(changeSet, service, { ...service.body.Deploy, IsListing: true })
+  else if (hasWaited(changeSet, service, IsListing ? maxListingMs : maxHoldMs)) record(null)
 }
 
 /** Takes the next step for a service that lacks its digest. */

@@ -90,6 +90,12 @@ export const withDeploy = (
   Deploy: ServiceDeploy,
 ): DeployMember => changeSet.replaceService(service, { ...service.body, Deploy }) as DeployMember
 
+/** Returns a service's part without the comparison that is under way. Only the listing of the first digest goes on. */
+export function withoutOpenComparison(deploy: ServiceDeploy): ServiceDeploy {
+  const { Comparison: _abandoned, ...rest } = deploy
+  return deploy.IsListing ? deploy : rest
+}
+
 /** Begins to decide whether a service goes back. It is `failing` after its own failure. */
 export function beginCheck(
   changeSet: ChangeSet,
@@ -97,9 +103,7 @@ export function beginCheck(
   State: 'failing' | 'returning',
   Cause: UpdateCause,
 ): DeployMember {
-  // Only the listing of the first digest goes on.
-  const { Comparison: _abandoned, ...rest } = service.body.Deploy
-  const deploy = rest.IsListing ? service.body.Deploy : rest
+  const deploy = withoutOpenComparison(service.body.Deploy)
   return withDeploy(changeSet, service, { ...deploy, State, Cause, SinceMs: changeSet.nowMs })
 }
 
@@ -159,9 +163,11 @@ export function dataPartOf(
     (it) => ['kept', 'shared'].includes(it.class) && (isSingle || !it.isPerSlot),
   )
   const isToCome = !isGone || (earlier !== undefined && holdsForDigest(earlier))
-  const digest =
-    isCommon && isToCome ? {} : { Digest: null, ...(isGone && earlier && digestPartOf(earlier)) }
-  return { ...digest, Data, ...(HadEnded && { HadEnded }) }
+  const part = { Data, ...(HadEnded && { HadEnded }) }
+  if (isCommon && isToCome) return part
+
+  const inherited = isGone && earlier ? digestPartOf(earlier) : {}
+  return { Digest: null, ...inherited, ...part }
 }
 
 /** Whether the tasks of a service have ended, and its restart policy has started no others, as after a script. */

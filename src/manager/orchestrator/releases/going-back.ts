@@ -14,6 +14,7 @@ import {
   dataPartOf,
   isUnscheduledJob,
   withDeploy,
+  withoutOpenComparison,
 } from '../deploys/members.ts'
 import { isOverdue, isUp } from '../readiness.ts'
 import { deactivate, writeSpec } from '../specs/write-spec.ts'
@@ -163,8 +164,7 @@ function bringBack(pass: ReleasePass, service: DeployMember, Cause: UpdateCause)
   if (before === undefined) return void withDeploy(changeSet, service, { ID, State: 'returned' })
 
   pass.beginWrite()
-  const { Comparison: _abandoned, ...rest } = service.body.Deploy
-  const deploy = rest.IsListing ? service.body.Deploy : rest
+  const deploy = withoutOpenComparison(service.body.Deploy)
   const Deploy = { ...deploy, State: 'failing', Cause, SinceMs: changeSet.nowMs } as const
   const Obstacle = writeSpec(changeSet, service, before.Spec, { Deploy, job: 'rests' })
   if (Obstacle !== null) withDeploy(changeSet, service, { ID, State: 'paused', Obstacle })

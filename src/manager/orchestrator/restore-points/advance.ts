@@ -3,7 +3,7 @@ import type { Observed } from '#model/observed.ts'
 import { releasesOf } from '#model/releases/release.ts'
 import {
   findEarlierFailure,
-  findPointBeforeServing,
+  findPointBeforeLastSuccess,
   findWayBack,
   isOnFullDisk,
 } from '#model/releases/way-back.ts'
@@ -62,13 +62,17 @@ function isObsolete(changeSet: ChangeSet, point: RestorePoint): boolean {
   const ageMs = changeSet.nowMs - (point.FinishedAtMs ?? point.StepAtMs)
   if (ageMs >= restorePointRetentionMs) return true
   if (point.Phase !== 'ready') return false
-
-  // A release may have renamed all services. A stack that is removed loses its releases.
-  const hasServices = Object.keys(point.Specs).some((id) => changeSet.service(id))
-  const releases = hasServices ? [] : releasesOf(changeSet.catalog, point.Stack ?? '')
-  if (!hasServices && !releases.some((it) => it.RestorePoint === point.Id)) return true
+  if (!hasOwner(changeSet, point)) return true
   return point.Volumes.some(({ ID, Home }) => changeSet.volumes.get(ID)?.home !== Home)
 }
+
+/**
+ * Whether a restore point still has a service or a release. A release may have renamed all services, and a stack
+ * that is removed loses its releases.
+ */
+const hasOwner = (changeSet: ChangeSet, { Id, Specs, Stack = '' }: RestorePoint): boolean =>
+  Object.keys(Specs).some((id) => changeSet.service(id)) ||
+  releasesOf(changeSet.catalog, Stack).some((release) => release.RestorePoint === Id)
 
 /**
  * Whether a restore has replaced a volume of an owner's current restore point. That becomes an earlier one:
@@ -91,7 +95,7 @@ function removeSurplus(changeSet: ChangeSet): void {
     const neededIds = [
       target?.point,
       target && findEarlierFailure(catalog, target.point)?.point,
-      findPointBeforeServing(catalog, owner),
+      findPointBeforeLastSuccess(catalog, owner),
     ].map((point) => point?.Id)
     const needed = ready.filter(([, { Id }]) => neededIds.includes(Id))
     const others = ready.filter((it) => !needed.includes(it))
