@@ -1,17 +1,19 @@
-// Load must cause no election. Each manager's CPU time delays its own Raft ticks and messages, so a
-// step that is too long shows as a new term.
+// A manager's work is cut into bounded steps, and load causes no election. A step delays its manager's Raft
+// ticks and messages by a fixed time for each object that it touches, so the machine's speed does not count.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { tasksOf } from '#model/task.ts'
 import { Reconciler } from '#manager/orchestrator/reconcile.ts'
-import { nodeName, threadCpuMs } from '#test/sim/control/large-cluster.ts'
+import { nodeName } from '#test/sim/control/large-cluster.ts'
 import { idOf } from '#test/support/fakes/fake-cluster.ts'
 import { RaftCluster, type SimulatedManager } from './raft-cluster.ts'
 
-// The managers share one heap, so each pays for collections of three times its own size. Without this
-// flag, the buffers of the simulated disks and network would start one after the other.
+// Without this flag, the buffers of the simulated disks and network would start one full collection after the other.
 setFlagsFromString('--external-memory-accounted-in-global-limit')
+
+/** Half of the tasks, so that a step that walks over all of them fails the test. It takes 200 ms. */
+const maxObjectsPerStep = 50_000
 
 const leaderOf = (cluster: RaftCluster): SimulatedManager =>
   cluster.leader ?? assert.fail('there is no leader')
@@ -32,20 +34,19 @@ async function transferLeadership(cluster: RaftCluster): Promise<void> {
   await cluster.runUntil(() => (cluster.leader ?? former) !== former)
 }
 
-// These come first, or a pass would also pay for collecting the large cluster.
-for (const { passMs, isElected } of [
-  { passMs: 200, isElected: false },
-  { passMs: 1200, isElected: true },
+for (const { objects, isElected } of [
+  { objects: maxObjectsPerStep, isElected: false },
+  { objects: 6 * maxObjectsPerStep, isElected: true },
 ]) {
-  test(`a pass of ${passMs} ms causes ${isElected ? 'an' : 'no'} election`, async () => {
+  test(`a pass over ${objects} objects causes ${isElected ? 'an' : 'no'} election`, async () => {
     using cluster = new RaftCluster()
     await cluster.start(10)
     let slowPasses = 1
     cluster.createReconciler = () =>
       new (class extends Reconciler {
         override pass(...input: Parameters<Reconciler['pass']>) {
-          const endMs = threadCpuMs() + (slowPasses-- > 0 ? passMs : 0)
-          while (threadCpuMs() < endMs);
+          const reads = slowPasses-- > 0 ? objects : 0
+          for (let read = 0; read < reads; read++) input[0].view.catalog.get('task', 'none')
           return super.pass(...input)
         }
       })()
@@ -62,10 +63,11 @@ test('100,000 tasks on 1,000 nodes cause no election, through changes of leader 
   let { term } = cluster
   const converge = async (phase: string): Promise<void> => {
     await cluster.runUntilQuiet()
-    const steps = cluster.managers.flatMap(({ thread }) => thread.stepMs.splice(0))
-    const long = steps.filter((ms) => ms > 50).sort((left, right) => right - left)
-    const top = long.slice(0, 5).map(Math.round).join(', ')
-    t.diagnostic(`${phase}: ${long.length} of ${steps.length} steps took over 50 ms: ${top}`)
+    const steps = cluster.managers.flatMap(({ thread }) => thread.stepObjects.splice(0))
+    const objects = Math.ceil(steps.reduce((most, count) => Math.max(most, count)))
+    const summary = `${phase}: the largest of ${steps.length} steps touched ${objects} objects`
+    t.diagnostic(summary)
+    assert.ok(objects <= maxObjectsPerStep, summary)
     assert.equal(cluster.term, term, `an election during ${phase}`)
   }
 

@@ -1,5 +1,5 @@
 // A large cluster with three managers. Their Raft, log, snapshots, catalog, store and leader loop are
-// real. The network, the disks, gossip and the agents are simulated, and cost the managers no CPU time.
+// real. The network, the disks, gossip and the agents are simulated, and cost the managers no time.
 import assert from 'node:assert/strict'
 import { sleep } from '#mesh/base/clock.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'

@@ -1,18 +1,21 @@
-// Runs the main threads of several daemons on one simulated clock, and charges each its real CPU time.
+// Runs the main threads of several daemons on one simulated clock, and charges each for the objects that it touches.
 import { syncBuiltinESMExports } from 'node:module'
 import { mock } from 'node:test'
 import timers from 'node:timers/promises'
-import { threadCpuMs } from '#test/sim/control/large-cluster.ts'
 import { MachineClock } from '#test/sim/raft/machine-clock.ts'
 import { FakeClock, settleMicrotasks } from '#test/support/fakes/fake-clock.ts'
+import { WorkCounter } from './work-counter.ts'
+
+/** The simulated time that a thread needs for each object of `WorkCounter`. */
+const msPerObject = 0.004
 
 /** The event loop of one daemon. A step is a callback with all promise reactions that follow it. */
 export class SimulatedThread {
   /** Its timers are queued as steps. So is a callback that is passed to `whenRunning`. */
   readonly clock: MachineClock
   readonly queue: (() => void)[] = []
-  /** The CPU time of each step. */
-  readonly stepMs: number[] = []
+  /** How many objects each step has touched. */
+  readonly stepObjects: number[] = []
   isBusy = false
 
   constructor(world: FakeClock) {
@@ -26,18 +29,21 @@ export class SimulatedThread {
 }
 
 /**
- * After a step, its thread is busy for as much simulated time as the step took CPU time. Its timers
+ * After a step, its thread is busy for `msPerObject` for each object that the step has touched. Its timers
  * and messages wait meanwhile, while the other threads go on, as if each had a core of its own.
  */
 export class SimulatedThreads implements Disposable {
   readonly clock = new FakeClock(() => this.#runSteps())
   readonly #threads: SimulatedThread[] = []
-  #step: { readonly thread: SimulatedThread; readonly startMs: number } | null = null
+  /** It starts at 0 in each step. */
+  readonly #work = new WorkCounter()
+  /** The thread whose step is running. */
+  #current: SimulatedThread | null = null
   /** Snapshots are encoded in slices. Each slice must be a step of the thread that yielded. */
   readonly #setImmediate = mock.method(timers, 'setImmediate', () => {
     const { promise, resolve } = Promise.withResolvers<void>()
-    if (this.#step === null) throw new Error('only a step may yield')
-    this.#step.thread.clock.whenRunning(resolve)
+    if (this.#current === null) throw new Error('only a step may yield')
+    this.#current.clock.whenRunning(resolve)
     return promise
   })
 
@@ -51,12 +57,13 @@ export class SimulatedThreads implements Disposable {
     return thread
   }
 
-  /** The CPU time of the current step so far. A message that it sends leaves that much later. */
+  /** The simulated time of the current step so far. A message that it sends leaves that much later. */
   get elapsedMs(): number {
-    return this.#step === null ? 0 : threadCpuMs() - this.#step.startMs
+    return this.#current === null ? 0 : this.#work.objects * msPerObject
   }
 
   [Symbol.dispose](): void {
+    this.#work[Symbol.dispose]()
     this.#setImmediate.mock.restore()
     syncBuiltinESMExports()
   }
@@ -65,12 +72,13 @@ export class SimulatedThreads implements Disposable {
     for (const thread of this.#threads) {
       const callback = thread.isBusy ? undefined : thread.queue.shift()
       if (callback === undefined) continue
-      this.#step = { thread, startMs: threadCpuMs() }
+      this.#current = thread
+      this.#work.objects = 0
       callback()
       await settleMicrotasks()
       const { elapsedMs } = this
-      this.#step = null
-      thread.stepMs.push(elapsedMs)
+      this.#current = null
+      thread.stepObjects.push(this.#work.objects)
       thread.isBusy = true
       this.clock.after(elapsedMs, () => (thread.isBusy = false))
     }
