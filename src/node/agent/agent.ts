@@ -70,6 +70,8 @@ export class Agent {
   readonly #controllers = new Map<string, TaskController>()
   readonly #gate: DataGate
   #isCheckingData = false
+  /** The ended tasks that no longer use their mounts, which the waiting tasks have been told. */
+  readonly #released = new WeakSet<TaskController>()
   /** Listed containers without a controller, by task id. Null until the first listing. */
   #unclaimed: Map<string, ContainerSummary> | null = null
   /** Ids of the orphans that are being removed. */
@@ -416,7 +418,7 @@ export class Agent {
   #onEngineEvent(containerId: string): void {
     this.#monitor.expectChanges()
     for (const controller of this.#controllers.values()) {
-      if (controller.containerId === containerId) void controller.refresh()
+      if (controller.containerId === containerId) controller.onEvent()
     }
   }
 
@@ -426,7 +428,8 @@ export class Agent {
       this.#controllers.delete(id)
       this.#oomMonitor?.forget(id)
     }
-    if (controller.hasEnded && controller.mounts.length > 0) {
+    if (controller.hasEnded && controller.mounts.length > 0 && !this.#released.has(controller)) {
+      if (!controller.mayRun && !this.#isCheckingData) this.#released.add(controller)
       this.#checkData(({ isWaiting }) => isWaiting)
     }
     this.#checkWaiter()

@@ -155,6 +155,8 @@ export class TaskController {
   #isWithdrawn = false
   #isClosed = false
   #isRefreshing = false
+  /** Whether a start or a stop is under way, after which the container is inspected in any case. */
+  #isChanging = false
   #shouldRefreshAgain = false
   #creation = new AbortController()
   #progressAtMs = Number.NEGATIVE_INFINITY
@@ -271,7 +273,9 @@ export class TaskController {
     const check = isRunnable(desired) ? this.#checkStart(hasStarted) : null
     const wasHeldBack = this.#isHeldBack
     this.#isHeldBack = false
-    if (check === null || check.kind === 'stop') this.#wanted.abort()
+    // Even a repeated abort builds an exception, and a node checks its ended tasks again and again.
+    const isUnwanted = check === null || check.kind === 'stop'
+    if (isUnwanted && !this.#wanted.signal.aborted) this.#wanted.abort()
     if (this.#wanted.signal.aborted || (wasHeldBack && check?.kind !== 'wait')) this.#wake?.()
     if (check?.kind === 'wait' && this.#wake === null) {
       this.#step({ kind: 'waiting', reason: check.reason })
@@ -329,6 +333,11 @@ export class TaskController {
       this.#isListed = true
       void this.#inspect('resync')
     } else if ((container?.revision ?? null) !== this.#revision) void this.refresh()
+  }
+
+  /** Follows an event of the container, unless a start or a stop has caused it. */
+  onEvent(): void {
+    if (!this.#isChanging) void this.refresh()
   }
 
   /** Inspects the container again. Calls during an inspection are merged into one more. */
@@ -602,9 +611,11 @@ export class TaskController {
       // A reboot since the container was created has emptied the tmpfs.
       const built = this.#hasFiles ? this.#deps.request([]) : null
       if (built?.kind === 'request') await this.#deps.deliverFiles(built.request)
+      this.#isChanging = true
       await engine.start(containerId)
       this.#wasStarted = true
     })
+    this.#isChanging = false
     slow.cancel()
     if (result.kind === 'no-response') return this.#retry(result.reason)
     if (result.kind === 'failed') {
@@ -707,11 +718,14 @@ export class TaskController {
 
   async #stop(containerId: string): Promise<void> {
     const { stopSignal: signal, stopGraceMs: graceMs } = this.#task.spec
+    this.#isChanging = true
     const result = await this.#deps.monitor.call((engine) =>
       engine.stop(containerId, { signal, graceMs }),
     )
-    if (result.kind !== 'done') return this.#retry(result.reason)
-    await this.#inspect('stopped')
+    // The events of the exit can arrive after the response.
+    if (result.kind === 'done') await this.#inspect('stopped')
+    this.#isChanging = false
+    if (result.kind !== 'done') await this.#retry(result.reason)
   }
 
   async #keepLog(): Promise<void> {

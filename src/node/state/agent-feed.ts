@@ -30,7 +30,7 @@ const barrierRetryMs = 500
 const managerTimeoutMs = 4000
 
 /**
- * Passes this node's tasks to the agent once the catalog is current, and again after every change.
+ * Passes this node's tasks to the agent once the catalog is current, and again after each change of it.
  *
  * A catalog that was only read from disk must not be used for that: the containers of newer tasks
  * would look orphaned and be removed. If no manager responds in time, the agent only resumes the
@@ -45,7 +45,13 @@ export async function feedAgent(agent: Agent, deps: AgentFeedDeps): Promise<void
   cancel()
   if (signal?.aborted === true) return
   const update = coalesce(clock, coalesceMs, () => agent.update(assignedTasks()))
-  store.onChange(update)
+  // The agent reads only the catalog, and most changes of the store are those of gossip.
+  let { revision } = store.view.catalog
+  store.onChange(() => {
+    if (revision === store.view.catalog.revision) return
+    revision = store.view.catalog.revision
+    update()
+  })
   update()
 }
 

@@ -1,5 +1,6 @@
 import type Docker from 'dockerode'
 import type { ContainerInfo, ContainerInspectInfo } from 'dockerode'
+import QuickLRU from 'quick-lru'
 import { sleep } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import type { LogLine, LogQuery } from '#model/container-status.ts'
@@ -136,6 +137,8 @@ export class DockerEngine implements ContainerEngine {
   readonly #scoped: ScopedNetworks
   readonly #deps: DockerEngineDeps & InterruptionDeps
   readonly #startChecks: StartChecks
+  /** The container in which each task was last seen. A search by label makes the engine read all containers. */
+  readonly #containerOfTask = new QuickLRU<string, string>({ maxSize: 4096 })
   /** The running containers that have passed a health check, and so have no start period left. */
   readonly #onceHealthy = new Set<string>()
   readonly #events: readonly DockerEvents[]
@@ -370,6 +373,7 @@ export class DockerEngine implements ContainerEngine {
       this.#onceHealthy.delete(id)
     }
     if (info === null) return null
+    this.#containerOfTask.set(info.Config.Labels['mesh.task'] ?? '', id)
     await this.volumes.files?.follow(info).catch((error: unknown) => {
       // The next start or copy tries again, and fails with the reason.
       this.#deps.log.warn(
@@ -527,6 +531,10 @@ export class DockerEngine implements ContainerEngine {
   }
 
   async #inspectTask(taskId: string): Promise<ContainerInspectInfo | null> {
+    const knownId = this.#containerOfTask.get(taskId)
+    const known = knownId === undefined ? null : await this.#findOwned(knownId)
+    if (known !== null && hasTaskName(known.Config.Labels, [known.Name])) return known
+
     const labelled = await this.#listLabelled(`mesh.task=${taskId}`)
     const found = labelled.find(({ Labels, Names }) => hasTaskName(Labels, Names))
     return found === undefined ? null : this.#findOwned(found.Id)

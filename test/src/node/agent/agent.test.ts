@@ -195,6 +195,24 @@ test('records of ended tasks make room, and a refused record is published later'
   assert.deepEqual([fixture.task('t1'), fixture.task('t2')?.state], [null, 'running'])
 })
 
+test('a start and a stop cost one inspection each, and a later event costs another', async () => {
+  const fixture = await startAgent()
+  const { inspected } = fixture.engine
+  await fixture.assign('t1', { DesiredState: 'ready' })
+  inspected.length = 0
+
+  await fixture.assign('t1')
+  assert.deepEqual([fixture.task('t1')?.state, inspected.length], ['running', 1])
+
+  await fixture.assign('t1', { DesiredState: 'shutdown' })
+  await fixture.clock.run(30_000)
+  assert.deepEqual([fixture.task('t1')?.state, inspected.length], ['shutdown', 2])
+
+  fixture.engine.removeExternally('c1')
+  await fixture.clock.run(0)
+  assert.equal(inspected.length, 3)
+})
+
 test('a shutdown drains for mesh.drain, then uses the stop signal and grace period', async () => {
   const fixture = await startAgent()
   const Spec = { ContainerSpec: { Image: 'x', StopSignal: 'SIGQUIT', StopGracePeriod: 3e9 } }
