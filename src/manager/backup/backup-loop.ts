@@ -25,6 +25,8 @@ const spec = {
   // Backups become due with time. They start at the next resync.
   resyncMs: 2000,
   minIntervalMs: 100,
+  // The volumes of a large run report one by one, and each plan reads all of them.
+  burst: { passes: 10, intervalMs: 500 },
 }
 
 /** Starts backups and trial restores, and stores their results, whenever this node leads. */

@@ -16,7 +16,7 @@ import { isMarkPrivileged } from '#platform/kernel/sockets.ts'
 import { readHostRoutes, readPolicyRoutes, type HostRoute } from '#platform/runtime/host-routes.ts'
 import { hostEvents, HostWatch } from '#platform/runtime/host-watch.ts'
 import { readNameServers } from '#platform/runtime/name-servers.ts'
-import { SerialLoop } from '#platform/runtime/serial-loop.ts'
+import { SerialLoop, type BurstLimit } from '#platform/runtime/serial-loop.ts'
 import {
   bridgedNetworks,
   bridgeNetworkOf,
@@ -78,6 +78,8 @@ const checkPeriodMs = 4000
  * of CPU time.
  */
 const minPassIntervalMs = 100
+/** One task's change needs a few passes. Those of a whole stack come for minutes, and each pass reads all tasks. */
+const burstLimit: BurstLimit = { passes: 5, intervalMs: 400 }
 
 /**
  * Makes this node's engine and kernel match its network table, and repairs them.
@@ -159,11 +161,13 @@ export class HostNetworks implements Disposable {
       deps.run,
       isMarkPrivileged() ? deps.ingressUser?.uid : undefined,
     )
-    const loopOf = (pass: () => Promise<void>): SerialLoop =>
-      new SerialLoop(deps.clock, minPassIntervalMs, async () => {
+    const loopOf = (pass: () => Promise<void>): SerialLoop => {
+      const passAndRetry = async (): Promise<void> => {
         await pass()
         if (this.#isUnsettled) this.#watch?.request()
-      })
+      }
+      return new SerialLoop(deps.clock, minPassIntervalMs, passAndRetry, burstLimit)
+    }
     this.#returnLoop = loopOf(() => this.#returnPass())
     this.#engineLoop = loopOf(() => this.#enginePass())
     this.#kernelLoop = loopOf(() => this.#kernelPass())
