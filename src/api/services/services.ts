@@ -118,7 +118,7 @@ export const createService: ApiHandler<'POST /services/create'> = async (context
   }
 
   const write = () => retryOnPortConflict(spec, () => retryOnContention(context, create))
-  const written = await writeInTurn(context, spec, write)
+  const written = await writeInTurn(context, { spec }, write)
   sendJson(request, 201, { ID: id, ...written })
 }
 
@@ -233,7 +233,8 @@ export const updateService: ApiHandler<'POST /services/{}/update'> = async (cont
 
   const find = (view: ClusterView) => findRequestedService(view, request)
   const store = () => updateFromVersion(context, { version, find }, update)
-  const written = await writeInTurn(context, submitted, store)
+  const stored = find(await context.linearizableView()).body.Spec
+  const written = await writeInTurn(context, { spec: submitted, stored }, store)
   sendJson(request, 200, written)
 }
 

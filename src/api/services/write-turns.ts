@@ -1,4 +1,5 @@
 import { withTimeout } from '#mesh/base/clock.ts'
+import type { ServiceSpec } from '#model/docker.ts'
 import type { ApiContext } from '../server/api-context.ts'
 import { attachmentsOf } from './service-networks.ts'
 import type { SubmittedSpec } from './service-schema.ts'
@@ -10,15 +11,17 @@ const maxTurnMs = 2000
  * Runs `write` after this manager's earlier writes of services on networks. A service that joins a network
  * also writes the network, so of many concurrent writes only one would succeed in each round.
  *
- * @param spec - The submitted spec, or null for a rollback. Only a spec with networks waits for its turn.
+ * @param spec - The submitted spec, or null for a rollback. Only a spec that joins a network waits for its turn.
+ * @param stored - The spec that it replaces.
  * @throws As `write`.
  */
 export function writeInTurn<T>(
   context: ApiContext,
-  spec: SubmittedSpec | null,
+  { spec, stored }: { readonly spec: SubmittedSpec | null; readonly stored?: ServiceSpec },
   write: () => Promise<T>,
 ): Promise<T> {
-  if (spec === null || attachmentsOf(spec).length === 0) return write()
+  const joined = new Set(stored?.TaskTemplate.Networks?.map(({ Target }) => Target))
+  if (spec === null || attachmentsOf(spec).every(({ Target }) => joined.has(Target))) return write()
 
   const { clock, node } = context.deps
   const result = Promise.withResolvers<T>()

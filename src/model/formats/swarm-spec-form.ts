@@ -25,10 +25,12 @@ const struct =
   (value) => {
     if (!isJsonObject(value)) return undefined
     const shown: Record<string, unknown> = {}
-    for (const name of Object.keys({ ...value, ...fields })) {
+    const show = (name: string): void => {
       const field = (fields[name] ?? omitEmpty)(value[name])
       if (field !== undefined) shown[name] = field
     }
+    for (const name in value) show(name)
+    for (const name in fields) if (!(name in value)) show(name)
     return shown
   }
 

@@ -14,6 +14,7 @@ import type { BackupReport, SkippedMount } from '#model/responses/backups.ts'
 import { humanBytes, humanDuration } from '#model/formats/units.ts'
 import { explainUnpaused, readBackupProblem, readRunError } from '#model/backup/backup-problem.ts'
 import { printListing, type ListingOptions, type ListingRow } from '../output/listing.ts'
+import { pauseAfterPollMs } from '../rollout/wait.ts'
 import { CommandError, exitCodes, toCommandError } from '../session/command-error.ts'
 import { forEachItem, type Session } from '../session/session.ts'
 import { describeGaps } from './targets.ts'
@@ -210,7 +211,7 @@ async function runAll(
     if (before.Obstacle) throw cannotStart(before.Obstacle)
     if (detach) return
 
-    const [report, outcome] = await waitForRun(session, before, action)
+    const [report, outcome] = await waitForRun(session, before, action, requested.length)
     const hasSucceeded = outcome?.Result === 'succeeded'
     const shrinkage = hasSucceeded ? explainShrinkage(report) : undefined
     if (hasSucceeded && shrinkage === undefined) {
@@ -263,16 +264,20 @@ function printSuccess(
 /**
  * Waits for the end of a run that began after the request. There is no outcome if it was cancelled.
  * An interrupted run can wait for minutes for a node that is down, so the wait names that obstacle.
+ *
+ * @param runCount - How many runs the command has requested.
  */
 export async function waitForRun(
   { client, io }: Session,
   before: BackupReport,
   action: BackupRun['Action'],
+  runCount = 1,
 ): Promise<readonly [BackupReport, BackupOutcome | undefined]> {
   const earlierRuns = [before.Outcomes[action]?.RunID, before.Running?.ID]
   let failedAtMs: number | null = null
   let namedObstacle: string | undefined
-  for (; ; await io.sleep(failedAtMs === null ? pollIntervalMs : 2000)) {
+  const pauseMs = pauseAfterPollMs(runCount, pollIntervalMs)
+  for (; ; await io.sleep(failedAtMs === null ? pauseMs : 2000)) {
     let report: BackupReport | undefined
     try {
       const query = { name: before.Name, target: before.Target }

@@ -9,7 +9,7 @@ import type { Convergence } from './convergence.ts'
 
 const pollMs = 200
 const pollMsPerObject = 15
-const maxPollMs = 1000
+const maxPollMs = 3000
 /** The time to wait without `--timeout`, where no update settings apply. */
 export const defaultTimeoutMs = 600_000
 /** The shorter default timeout while no task can be placed, which waiting is unlikely to change. */

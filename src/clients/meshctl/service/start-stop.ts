@@ -3,6 +3,7 @@ import { retryOutOfSequence } from '../../api-client/client-error.ts'
 import { dependsOn } from '#model/dependencies.ts'
 import { isStopped } from '#model/labels/service-labels.ts'
 import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
+import type { ApiService } from '#model/responses/objects.ts'
 import { withStopped } from '#model/service.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
 import { converge, convergeEach } from '../rollout/converge.ts'
@@ -11,6 +12,7 @@ import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './find-service.ts'
 import { expandStacks } from './stack-names.ts'
 import {
+  batchesOf,
   findInStopOrder,
   waitForDependents,
   waitUntilStarted,
@@ -20,19 +22,21 @@ import {
 /**
  * Starts or stops the named services in the order of their dependencies, and then waits for them unless
  * `--detach` is set. A stop waits for a service's dependents even then, because they may still write to it.
+ *
+ * @param targets - Names, or services that the command has just read.
  */
 export async function setServicesState(
   action: 'start' | 'stop',
   session: Session,
-  names: readonly string[],
+  targets: readonly (string | ApiService)[],
   flags: WaitFlags,
 ): Promise<void> {
   const options = waitOptions(flags)
   const isStop = action === 'stop'
-  const { groups, services } = await findInStopOrder(session, names)
+  const { groups, services } = await findInStopOrder(session, targets)
   const changes = new Map<string, ServiceChange>()
 
-  await forEachItem((isStop ? groups : groups.toReversed()).flat(), session, async (name) => {
+  const setState = async (name: string): Promise<[ApiService, ServiceChange]> => {
     const service = services.get(name) ?? (await findService(session, name))
     if (isStop) await waitForDependents(session, service, services.values(), flags)
     else if (flags.detach !== true) {
@@ -42,10 +46,17 @@ export async function setServicesState(
         started.filter(({ Spec }) => dependsOn(service.Spec, Spec)),
       )
     }
+    return [service, (await setStopped(session, service.ID, isStop)) ? 'scale' : 'none']
+  }
 
-    const isChange = await setStopped(session, service.ID, isStop)
-    changes.getOrInsert(service.ID, isChange ? 'scale' : 'none')
-    session.io.out(`${service.Spec.Name}\n`)
+  await forEachItem(batchesOf(isStop ? groups : groups.toReversed()), session, async (batch) => {
+    const writes = batch.map(setState)
+    await Promise.allSettled(writes)
+    await forEachItem(writes, session, async (write) => {
+      const [{ ID, Spec }, change] = await write
+      if (changes.get(ID) !== 'scale') changes.set(ID, change)
+      session.io.out(`${Spec.Name}\n`)
+    })
   })
 
   if (flags.detach === true) return

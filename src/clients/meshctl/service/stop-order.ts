@@ -23,13 +23,17 @@ const pollMs = 100
 /**
  * Looks up services by the names that a user gave, and returns the names in groups that stop one after
  * the other. A name that is unknown or ambiguous has no service, and is left for its command to report.
+ *
+ * @param targets - Names, or services that need no lookup.
  */
 export async function findInStopOrder(
   { client }: Session,
-  names: readonly string[],
+  targets: readonly (string | ApiService)[],
 ): Promise<{ readonly groups: string[][]; readonly services: ReadonlyMap<string, ApiService> }> {
-  const services = new Map<string, ApiService>()
-  for (const name of names) {
+  const names = targets.map((it) => (typeof it === 'string' ? it : it.Spec.Name))
+  const known = targets.filter((it) => typeof it !== 'string')
+  const services = new Map(known.map((service) => [service.Spec.Name, service]))
+  for (const name of names.filter((it) => !services.has(it))) {
     const service = await client.call('GET /services/{}', name).catch((error: unknown) => {
       if (![400, 404].includes(refusalOf(error)?.status ?? 0)) throw error
     })
@@ -37,6 +41,18 @@ export async function findInStopOrder(
   }
   return { groups: stopGroups(names, (name) => services.get(name)?.Spec), services }
 }
+
+/** As many as the client has connections. */
+const maxParallelWrites = 4
+
+/**
+ * Splits groups of services into those that are written at once. The nodes then change their tables and rules
+ * once for several of them.
+ */
+export const batchesOf = <Item>(groups: readonly (readonly Item[])[]): Item[][] =>
+  groups.flatMap((group) => [
+    ...Map.groupBy(group, (_, at) => Math.floor(at / maxParallelWrites)).values(),
+  ])
 
 /**
  * Waits until those of `stopping` have stopped that depend on `service`.

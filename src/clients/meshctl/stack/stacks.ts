@@ -10,7 +10,7 @@ import { checkChange } from '../access/check.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { showLogsOfAll, type LogSelection } from '../service/logs.ts'
 import { setServicesState } from '../service/start-stop.ts'
-import { waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
+import { batchesOf, waitForDependents, waitUntilStopped } from '../service/stop-order.ts'
 import { forEachItem, type Session } from '../session/session.ts'
 import { filterFor, noSuchStack, servicesOfStack } from './queries.ts'
 import { describeRemainingData } from './remaining-data.ts'
@@ -39,12 +39,13 @@ export async function setStacksState(
   stacks: readonly string[],
   flags: WaitFlags,
 ): Promise<void> {
-  const names: string[] = []
+  const services: ApiService[] = []
   for (const stack of stacks) {
-    for (const { Spec, Inactive } of await servicesOfStack(session, stack)) {
+    for (const service of await servicesOfStack(session, stack)) {
+      const { Spec, Inactive } = service
       if (action === 'start' && Inactive !== undefined) continue
       const isSkipped = action === 'start' && isJob(Spec.Mode) && scheduleOf(Spec.Labels) === null
-      if (!isSkipped) names.push(Spec.Name)
+      if (!isSkipped) services.push(service)
       else if (isStopped(Spec.Labels)) {
         session.io.err(
           `job ${Spec.Name} stays stopped; \`meshctl service start ${Spec.Name}\` runs it\n`,
@@ -52,7 +53,7 @@ export async function setStacksState(
       }
     }
   }
-  await setServicesState(action, session, names, flags)
+  await setServicesState(action, session, services, flags)
 }
 
 /**
@@ -116,12 +117,9 @@ async function removeStack(session: Session, stack: string, flags: WaitFlags): P
   })
 }
 
-/** As many as the client has connections. */
-const maxParallelRemovals = 4
-
 /**
- * Removes services several at a time, so that each node changes its rules once for all of them. After
- * a failure it begins no further removal, and has printed each that has succeeded.
+ * Removes services several at a time. After a failure it begins no further removal, and has printed
+ * each that has succeeded.
  */
 async function removeServices(
   { client, io }: Session,
@@ -132,10 +130,8 @@ async function removeServices(
     return Spec.Name
   }
 
-  for (let at = 0; at < services.length; at += maxParallelRemovals) {
-    const results = await Promise.allSettled(
-      services.slice(at, at + maxParallelRemovals).map(remove),
-    )
+  for (const batch of batchesOf([services])) {
+    const results = await Promise.allSettled(batch.map(remove))
     for (const result of results) {
       if (result.status === 'fulfilled') io.out(`removed service ${result.value}\n`)
     }
