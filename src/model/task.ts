@@ -185,6 +185,12 @@ export function runTimeMs(task: TaskView): number {
 export const hasEndedByItself = (task: TaskView): boolean =>
   task.hasEnded && task.stopCause === null
 
+/** Whether a task has failed, or could not start, for a reason that may lie in its spec. */
+export const hasCrashed = (task: TaskView): boolean =>
+  (task.state === 'failed' || task.state === 'rejected') &&
+  hasEndedByItself(task) &&
+  !wasInterrupted(task)
+
 /**
  * Negative if `left` is the older of two tasks of one slot. The order of assignment decides, because
  * it needs no clock. A task without a node is the newest. Ties are broken deterministically.

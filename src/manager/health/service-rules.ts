@@ -18,6 +18,7 @@ import { isPortOpen, portsOfTask } from '#model/task-ports.ts'
 import {
   endedAtMs,
   holdsSlot,
+  hasCrashed,
   hasEndedByItself,
   newestFirst,
   runningAtMs,
@@ -353,9 +354,7 @@ export function latestCrashedTasks(
 
     const last = newest.hasEnded ? newest : before
     const isRecent = last !== undefined && nowMs - endedAtMs(last) < maxLoopRunMs
-    const hasFailed = last?.state === 'failed' || last?.state === 'rejected'
-    const hasCrashed = hasFailed && hasEndedByItself(last) && !wasInterrupted(last)
-    return isRecent && hasCrashed && hasCurrentContainer(last, service) ? last : []
+    return isRecent && hasCrashed(last) && hasCurrentContainer(last, service) ? last : []
   })
 }
 
@@ -576,8 +575,7 @@ function healthAfterCrashes(
 
 function isCrash(task: TaskView, service: ServiceView): boolean {
   if (!hasEndedByItself(task) || wasInterrupted(task)) return false
-  const isFailed = task.state === 'failed' || task.state === 'rejected'
-  const isShort = isFailed
+  const isShort = hasCrashed(task)
     ? runTimeMs(task) < maxLoopRunMs
     : task.state === 'complete' && runTimeMs(task) + task.spec.restart.delayMs < maxExitLoopMs
   return isShort && hasCurrentContainer(task, service)

@@ -1,5 +1,4 @@
 // Judges whether a service of a release has come up, and whether its time for that has passed.
-import { isInFuture } from '#mesh/base/clock.ts'
 import { parseRfc3339 } from '#model/formats/rfc3339.ts'
 import { defaultUpdateDeadlineMs } from '#model/labels/service-labels.ts'
 import type { ServiceView } from '#model/service.ts'
@@ -16,6 +15,7 @@ import { canaryOnTrial, replicasOf } from '#model/traffic/state.ts'
 import type { ChangeSet } from './change-set.ts'
 import { copiedAtMs, isSuspended } from './restore-points/gates.ts'
 import { hasCurrentContainer } from './task-dirty.ts'
+import { hasLasted } from './time-limits.ts'
 import { deadlineMs } from './update-progress.ts'
 import { allTasksOf } from './deploys/members.ts'
 
@@ -75,23 +75,6 @@ export function hasProved(changeSet: ChangeSet, service: ServiceView): boolean {
   const running = slotTasksOf(changeSet, service).filter(({ hasEnded }) => !hasEnded)
   const sinceMs = Math.max(0, ...running.map((task) => runningAtMs(task) ?? task.createdAtMs))
   return hasLasted(changeSet, service, sinceMs, service.rollout.monitorMs)
-}
-
-/** Whether `limitMs` have passed since a time. Otherwise it asks for a pass when they will have. */
-export function hasLasted(
-  changeSet: ChangeSet,
-  service: ServiceView,
-  sinceMs: number,
-  limitMs: number,
-): boolean {
-  const { nowMs, leadsSinceMs } = changeSet
-  const dueAtMs = (isInFuture(sinceMs, nowMs) ? leadsSinceMs : sinceMs) + limitMs
-  if (nowMs >= dueAtMs) return true
-
-  // A release waits also for services outside the pass, and a service also while its release is paused.
-  changeSet.requeueAt(null, dueAtMs)
-  changeSet.requeueAt(service.id, dueAtMs)
-  return false
 }
 
 /**

@@ -4,6 +4,7 @@ import type { Mount } from '../container-spec.ts'
 import { expandTemplate, type TemplateContext } from '../container-template.ts'
 import { isDataPath, isSocket } from '../data-paths.ts'
 import type { ServiceSpec } from '../docker.ts'
+import { containsPath } from '../formats/posix-path.ts'
 import { backupSettingsOf } from '../labels/backup-labels.ts'
 import { selectsMount } from '../labels/label-row.ts'
 import { readLabel } from '../labels/service-labels.ts'
@@ -188,3 +189,9 @@ function expandSource(
   if (text !== expand('a', 'b')) return { text: template, scope: 'node' }
   return { text, scope: text === expand('a', 'a', 1) ? 'service' : 'slot' }
 }
+
+/** Whether the sources of two mounts have data in common. */
+export const sharesData = (left: string, right: string): boolean =>
+  left.startsWith('/') && right.startsWith('/')
+    ? containsPath(left, right) || containsPath(right, left)
+    : left === right

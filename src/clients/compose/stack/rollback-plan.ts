@@ -6,7 +6,7 @@ import { stoppedLabel } from '#model/labels/service-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import type { RollbackPlan } from '#model/responses/releases.ts'
 import { describeSpecChange, specChanges, type SpecChange } from '#model/spec-changes.ts'
-import { classifyMounts, writesData } from '#model/volumes/mounts.ts'
+import { classifyMounts, sharesData, writesData } from '#model/volumes/mounts.ts'
 import { withNetworkNames, type DeployedNetwork } from './plan.ts'
 import type { ServiceSpec } from '#model/docker.ts'
 
@@ -115,7 +115,7 @@ export function describeStackRollback(
 
 function sharesWrittenData(...specs: [ServiceSpec, ServiceSpec]): boolean {
   const [one = [], other = []] = specs.map((spec) => classifyMounts(spec).filter(writesData))
-  return one.some(({ source }) => other.some((it) => it.source === source))
+  return one.some(({ source }) => other.some((it) => sharesData(it.source, source)))
 }
 
 /** Words a change by hand that a rollback would undo. */

@@ -12,18 +12,12 @@ import {
 import { isScaledToZero } from '#model/service-mode.ts'
 import { stackOfService } from '#model/service.ts'
 import { isSameContainer } from '#model/task-spec.ts'
-import {
-  endedAtMs,
-  hasEndedByItself,
-  mayRun,
-  newestFirst,
-  wasInterrupted,
-  type TaskView,
-} from '#model/task.ts'
+import { endedAtMs, hasCrashed, mayRun, newestFirst, type TaskView } from '#model/task.ts'
 import type { ChangeSet } from '../change-set.ts'
-import { hasLasted, hasProved, isOverdue, isUp } from '../readiness.ts'
+import { hasProved, isOverdue, isUp } from '../readiness.ts'
 import { decideRestart } from '../restart.ts'
 import { hasCurrentContainer, hasOldTasks } from '../task-dirty.ts'
+import { hasLasted } from '../time-limits.ts'
 import { isUpdatePaused, isUpdating } from '../update-progress.ts'
 import { recordDigest } from './first-digest.ts'
 import { advanceCheck } from './former-version.ts'
@@ -110,9 +104,6 @@ export function noteOutcomes(changeSet: ChangeSet): void {
   })
 }
 
-const isCrash = (it: TaskView): boolean =>
-  hasEndedByItself(it) && !wasInterrupted(it) && it.state !== 'complete'
-
 /**
  * Finds the failed task of a service whose restart policy starts no other, as after a script. For a new service
  * in the place of another, and in a retry, any failed task counts, as in an update.
@@ -123,11 +114,11 @@ function findFinalFailure(changeSet: ChangeSet, service: DeployMember): TaskView
   const own = newestFirst(tasks).filter(({ specVersion }) => specVersion >= service.updateVersion)
   if (JobStatus !== undefined) return undefined
 
-  if (Deploy.IsNew && Deploy.IsSuccessor) return own.find(isCrash)
+  if (Deploy.IsNew && Deploy.IsSuccessor) return own.find(hasCrashed)
 
   const isOfThisTurn = (it: TaskView): boolean =>
     hasCurrentContainer(it, service) && endedAtMs(it) > (Deploy.TurnAtMs ?? Infinity)
-  const crashed = tasks.find((it) => isCrash(it) && isOfThisTurn(it))
+  const crashed = tasks.find((it) => hasCrashed(it) && isOfThisTurn(it))
   if (crashed && isRetry(changeSet, service)) return crashed
 
   const [last] = own

@@ -1,5 +1,4 @@
 // What releases ask of the other rules of a pass.
-import { isInFuture } from '#mesh/base/clock.ts'
 import {
   earlyStoppersOf,
   isBeingChecked,
@@ -14,6 +13,7 @@ import { compareTaskStates, runningAtMs, type TaskView } from '#model/task.ts'
 import { classifyMounts } from '#model/volumes/mounts.ts'
 import type { ChangeSet } from '../change-set.ts'
 import { hasCurrentContainer } from '../task-dirty.ts'
+import { hasLasted } from '../time-limits.ts'
 import { allTasksOf, formerTasksOf, hasFormerTasks, hasWaited, membersNamed } from './members.ts'
 
 /**
@@ -127,10 +127,7 @@ export function awaitsProof(changeSet: ChangeSet, service: ServiceView, task: Ta
   if (others.length === 0 || !others.every((it) => hasCurrentContainer(it, service))) return false
 
   const sinceMs = Math.min(...others.map((it) => runningAtMs(it) ?? it.createdAtMs))
-  const dueAtMs = sinceMs + service.rollout.monitorMs
-  const isEarly = changeSet.nowMs < dueAtMs && !isInFuture(sinceMs, changeSet.nowMs)
-  if (isEarly) changeSet.requeueAt(service.id, dueAtMs)
-  return isEarly
+  return !hasLasted(changeSet, service, sinceMs, service.rollout.monitorMs)
 }
 
 /** Returns when the wait of a service's new tasks for other services has ended, or now if it goes on. */

@@ -2,7 +2,6 @@
 import { isInFuture } from '#mesh/base/clock.ts'
 import { toJson } from '#model/catalog-object.ts'
 import type { ServiceDeploy, ServiceSpec, UpdateCause } from '#model/docker.ts'
-import { containsPath } from '#model/formats/posix-path.ts'
 import type { Release } from '#model/releases/release.ts'
 import { hasReplicas } from '#model/service-mode.ts'
 import { isSameContainer } from '#model/task-spec.ts'
@@ -44,12 +43,6 @@ export const sharersOf = (changeSet: ChangeSet, service: DeployMember): DeployMe
     ({ id, body }) =>
       id !== service.id && body.Deploy.Data?.some((it) => service.body.Deploy.Data?.includes(it)),
   )
-
-/** Whether the sources of two mounts have data in common. */
-export const sharesData = (left: string, right: string): boolean =>
-  left.startsWith('/') && right.startsWith('/')
-    ? containsPath(left, right) || containsPath(right, left)
-    : left === right
 
 /** Lists the tasks of a service, also if it is not in the scope of the pass. */
 export const allTasksOf = (changeSet: ChangeSet, { id }: ServiceView): TaskView[] =>

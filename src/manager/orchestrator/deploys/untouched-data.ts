@@ -11,11 +11,11 @@ import {
   runningAtMs,
   type TaskView,
 } from '#model/task.ts'
-import { classifyTaskMounts, writesData } from '#model/volumes/mounts.ts'
+import { classifyTaskMounts, sharesData, writesData } from '#model/volumes/mounts.ts'
 import { mountsOfSlots } from '#model/volumes/users.ts'
 import { isBeingMade } from '#model/volumes/restore-point.ts'
 import type { ChangeSet } from '../change-set.ts'
-import { allTasksOf, sharesData } from './members.ts'
+import { allTasksOf } from './members.ts'
 
 /** Whether no task has started on a service's data since its former version stopped. */
 export function isDataUntouched(changeSet: ChangeSet, service: DeployMember): boolean {

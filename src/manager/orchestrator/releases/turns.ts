@@ -5,7 +5,8 @@ import type { DeployMember } from '#model/service-deploy.ts'
 import type { ServiceView } from '#model/service.ts'
 import { checkCondition, maxStartWaitMs, type DependencyState } from '#model/start-conditions.ts'
 import { withDeploy } from '../deploys/members.ts'
-import { awaitedOf, hasLasted, isOverdue } from '../readiness.ts'
+import { awaitedOf, isOverdue } from '../readiness.ts'
+import { hasLasted } from '../time-limits.ts'
 import type { ReleasePass } from './release-pass.ts'
 
 /** The state of a dependency, or of all of a service's. `later`: it waits for one whose turn has not come. */
