@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict'
+import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { probeHalfOpen } from '#node/agent/port-probe.ts'
-import { readOpenPorts } from '#node/network/tasks/task-sockets.ts'
+import { readOpenPorts, readTaskPorts, readTaskSockets } from '#node/network/tasks/task-sockets.ts'
 
 for (const [options, isOpen] of [
   [{ host: '0.0.0.0' }, true],
@@ -22,6 +23,21 @@ for (const [options, isOpen] of [
     assert.equal(ports?.has(port), isOpen)
   })
 }
+
+const tcp = (host: string, port: number) => createServer().listen({ host, port })
+
+test('netlink and proc agree on the TCP and UDP ports that other containers reach', async () => {
+  await using any = tcp('::', 7001)
+  await using ipv4 = tcp('0.0.0.0', 7002)
+  await using local = tcp('127.0.0.1', 7003)
+  await using ephemeral = tcp('0.0.0.0', 0)
+  await using udp = createSocket('udp4').bind(7004)
+  await Promise.all([any, ipv4, local, ephemeral, udp].map((it) => once(it, 'listening')))
+
+  assert.deepEqual(await readTaskPorts(process.pid, '127.0.0.1'), [7001, 7002, 7004])
+  assert.deepEqual((await readTaskSockets(process.pid, '127.0.0.1'))?.ports, [7001, 7002, 7004])
+  assert.equal(await readTaskPorts(process.pid, '192.0.2.1'), null)
+})
 
 test('the ports of a process with another address are unknown', async () => {
   assert.equal(await readOpenPorts(process.pid, '192.0.2.1'), null)

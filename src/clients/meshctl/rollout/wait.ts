@@ -8,7 +8,7 @@ import type { CliIo } from '../session/session.ts'
 import type { Convergence } from './convergence.ts'
 
 const pollMs = 200
-const pollMsPerObject = 15
+const pollMsPerObject = 25
 const maxPollMs = 3000
 /** The time to wait without `--timeout`, where no update settings apply. */
 export const defaultTimeoutMs = 600_000

@@ -23,6 +23,8 @@ export interface ObservedTask {
   readonly attachments: () => readonly TaskAttachment[]
   /** Reads the task's sockets. Resolves with null once the task has ended. */
   readonly sockets: () => Promise<TaskSockets | null>
+  /** Reads only the `ports` of its sockets, which costs far less. */
+  readonly ports: () => Promise<TaskSockets['ports'] | null>
   /** Reads the traffic of its established connections, by inode. */
   readonly traffic: () => ReadonlyMap<number, SocketTraffic>
 }
@@ -84,15 +86,15 @@ export function expectedPorts({ tasks }: Observed, serviceId: string): readonly 
 
 /** Waits until a task that has just started listens on `ports`, for at most 30 s. */
 export async function waitForPorts(
-  task: Pick<ObservedTask, 'sockets'>,
+  task: Pick<ObservedTask, 'ports'>,
   ports: readonly number[],
   { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
 ): Promise<void> {
   let deadlineMs = clock.monotonicMs() + maxListenWaitMs
   while (!signal.aborted && clock.monotonicMs() < deadlineMs) {
-    const sockets = await task.sockets()
-    if (sockets === null || new Set(ports).isSubsetOf(new Set(sockets.ports))) return
-    if (sockets.ports.length > 0) {
+    const open = await task.ports()
+    if (open === null || new Set(ports).isSubsetOf(new Set(open))) return
+    if (open.length > 0) {
       deadlineMs = Math.min(deadlineMs, clock.monotonicMs() + maxOtherPortsWaitMs)
     }
     await sleep(clock, socketPollMs, signal)
@@ -114,8 +116,7 @@ export async function drainTask(
   const startMs = clock.monotonicMs()
   const served = (): TaskAttachment[] =>
     task.attachments().filter(({ network }) => !isDown(task, network))
-  const first = await task.sockets()
-  if (first?.ports.length === 0) return
+  if ((await task.ports())?.length === 0) return
 
   // Wait until no node sends new connections to the task.
   const networks = (): OverlayNetwork[] => served().map(({ network }) => network)
@@ -126,7 +127,7 @@ export async function drainTask(
   // Then wait for DNS caches to expire, and for the connections of other containers to end.
   const confirmedMs = clock.monotonicMs()
   let isCached = false
-  for (const place of served()) isCached ||= await mayBeCached(task, place, first, run)
+  for (const place of served()) isCached ||= await mayBeCached(task, place, run)
   while (served().length > 0 && clock.monotonicMs() < startMs + timeoutMs) {
     if (!isCached || clock.monotonicMs() >= confirmedMs + dnsCacheMs) {
       const open = (await task.sockets())?.connections.filter(({ isOpen }) => isOpen) ?? []
@@ -169,11 +170,12 @@ const isContainer = (client: string, { subnet, gateway }: OverlayNetwork): boole
 async function mayBeCached(
   task: ObservedTask,
   { network, address }: TaskAttachment,
-  sockets: TaskSockets | null,
   run: RunCommand,
 ): Promise<boolean> {
   if (!hasReadySibling(task, network)) return false
   if (network.services.find(({ id }) => id === task.serviceId)?.vip === undefined) return true
+
+  const sockets = await task.sockets()
   if (sockets?.connections.some(({ client }) => isContainer(client, network))) return true
   const { output } = await run('conntrack', ['-L', '--reply-src', address])
   return parseFlows(output.slice(0, 1024 * 1024)).some(

@@ -23,7 +23,7 @@ import {
   waitForPorts,
   type ObservedTask,
 } from './task-drain.ts'
-import { readTaskSockets } from './task-sockets.ts'
+import { readTaskPorts, readTaskSockets } from './task-sockets.ts'
 
 export interface TaskNetworksDeps extends DriverDeps, VethBindingsDeps {
   readonly node: Gossip
@@ -123,8 +123,8 @@ export class TaskNetworks implements TaskOverlays {
     }
   }
 
-  async listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null> {
-    return (await this.#observe(task, pid).sockets())?.ports ?? null
+  listeningPorts(task: TaskView, pid: number): Promise<readonly number[] | null> {
+    return this.#observe(task, pid).ports()
   }
 
   waitForPorts(task: TaskView, pid: number, signal: AbortSignal): Promise<void> {
@@ -175,6 +175,7 @@ export class TaskNetworks implements TaskOverlays {
       serviceId,
       attachments,
       sockets: () => readTaskSockets(pid, address),
+      ports: () => readTaskPorts(pid, address),
       traffic: () => readSocketTraffic(pid),
     }
   }

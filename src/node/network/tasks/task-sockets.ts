@@ -55,32 +55,54 @@ const openStates = new Set(['01', '03', '08'])
  * @returns Null if it has ended, or if the daemon does not see the engine's processes.
  */
 export async function readTaskSockets(pid: number, address: string): Promise<TaskSockets | null> {
-  const dir = `/proc/${pid}/net`
   if (!(await hasAddress(pid, address))) return null
-  // To list a table, the kernel walks that of the whole machine, which takes milliseconds.
-  const counts = ['sockstat', 'sockstat6'].map((name) => readProcFile(`${dir}/${name}`)).join('')
-  const tables = ['tcp', 'tcp6', 'udp', 'udp6'].map(async (name) =>
-    counts.includes(`${name.toUpperCase()}: inuse 0`)
-      ? ''
-      : await text(createReadStream(`${dir}/${name}`, { end: maxTableBytes })).catch(() => ''),
-  )
-  const [tcp, tcp6, udp, udp6] = await Promise.all(tables)
-  return parseSockets(`${tcp}\n${tcp6}`, `${udp}\n${udp6}`)
+  const [tcp, udp] = await Promise.all([readTables(pid, 'tcp'), readTables(pid, 'udp')])
+  return parseSockets(tcp, udp)
+}
+
+/**
+ * Reads only `TaskSockets.ports`. For its table of TCP sockets, the kernel walks the connections of the
+ * whole machine, which takes milliseconds. So the listeners are asked for by netlink, where that is allowed.
+ */
+export async function readTaskPorts(
+  pid: number,
+  address: string,
+): Promise<readonly number[] | null> {
+  const open = await readOpenPorts(pid, address, (it) => !it.startsWith('127.'))
+  if (open === null) return (await readTaskSockets(pid, address))?.ports ?? null
+
+  const tcp = [...open.keys()].filter((port) => port < minEphemeralPort)
+  const udp = parseSockets('', await readTables(pid, 'udp')).ports
+  return [...new Set([...tcp, ...udp])].sort((left, right) => left - right)
+}
+
+/** Reads a protocol's tables of both address families, unless they are empty. */
+async function readTables(pid: number, protocol: 'tcp' | 'udp'): Promise<string> {
+  const dir = `/proc/${pid}/net`
+  const tables = ['', '6'].map(async (family) => {
+    const name = protocol + family
+    const counts = readProcFile(`${dir}/sockstat${family}`)
+    if (counts?.includes(`${name.toUpperCase()}: inuse 0`)) return ''
+    return await text(createReadStream(`${dir}/${name}`, { end: maxTableBytes })).catch(() => '')
+  })
+  return (await Promise.all(tables)).join('\n')
 }
 
 /**
  * Reads the TCP ports on which the process `pid` accepts connections at its IPv4 `address`, each with
  * the inode of a socket. It costs far less than `readTaskSockets`.
  *
+ * @param isReachable - Selects the sockets by the address that they are bound to.
  * @returns Null if it has ended, or if the daemon cannot enter its network.
  */
 export async function readOpenPorts(
   pid: number,
   address: string,
+  isReachable = (bound: string): boolean => bound === '0.0.0.0' || bound === address,
 ): Promise<ReadonlyMap<number, number> | null> {
   if (!(await hasAddress(pid, address))) return null
   const sockets = orNull(() => inNetworkNamespace(pid, listListening))
-  const reachable = sockets?.filter((it) => it.address === '0.0.0.0' || it.address === address)
+  const reachable = sockets?.filter((it) => isReachable(it.address))
   return reachable ? new Map(reachable.map(({ port, inode }) => [port, inode])) : null
 }
 

@@ -30,6 +30,7 @@ class DrainFixture {
     serviceId: 'web',
     attachments: () => attachmentsOf(table(this.network), 'task3'),
     sockets: () => Promise.resolve(this.sockets),
+    ports: () => Promise.resolve(this.sockets?.ports ?? null),
     traffic: () => this.traffic,
   }
 
