@@ -3,7 +3,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 /** Generous on purpose: on a busy machine, one second of work has taken more than twenty. */
 const defaultTimeoutMs = 60_000
 
-/** Retries `attempt` until it does not throw. After `timeoutMs`, it rethrows the last error. */
+/** The longest pause that a wait chooses by itself. */
+const maxPauseMs = 200
+
+/**
+ * Retries `attempt` until it does not throw. After `timeoutMs`, it rethrows the last error. A slow attempt
+ * is followed by a longer pause than `intervalMs`, because it takes CPU time from what it waits for.
+ */
 export async function eventually<T>(
   attempt: () => T | Promise<T>,
   timeoutMs = defaultTimeoutMs,
@@ -11,11 +17,13 @@ export async function eventually<T>(
 ): Promise<T> {
   const deadline = performance.now() + timeoutMs
   for (;;) {
+    const startedMs = performance.now()
     try {
       return await attempt()
     } catch (error) {
       if (performance.now() > deadline) throw error
-      await sleep(intervalMs)
+      const attemptMs = performance.now() - startedMs
+      await sleep(Math.max(intervalMs, Math.min(maxPauseMs, 5 * attemptMs)))
     }
   }
 }
@@ -32,7 +40,7 @@ export async function waitFor(
   timeoutMs = defaultTimeoutMs,
 ): Promise<void> {
   const startedMs = performance.now()
-  for (let intervalMs = 20; ; intervalMs = Math.min(200, intervalMs * 1.5)) {
+  for (let intervalMs = 20; ; intervalMs = Math.min(maxPauseMs, intervalMs * 1.5)) {
     let cause: unknown
     try {
       if (await check()) return
