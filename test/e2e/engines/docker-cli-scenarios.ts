@@ -19,6 +19,7 @@ const pagePort = 18_084
 
 const worksOnFollower: Scenario = {
   name: 'the docker CLI manages nodes and services through a follower',
+  longReason: 'variant-in-ci',
   needsDockerCli: true,
   async run(fixture) {
     const docker = dockerOn(await followerOf(fixture))

@@ -78,10 +78,11 @@ export const webScenarios: readonly Scenario[] = [
       })
     },
   },
+  { ...updateUnderLoad('stop-first'), longReason: 'variant-in-ci' },
   updateUnderLoad('start-first'),
-  updateUnderLoad('stop-first'),
   {
     name: 'a failing update is rolled back with its reason, and fails no request',
+    longReason: 'variant-in-ci',
     async run(fixture) {
       const [, second] = fixture.machines
       await withoutFailedRequests(fixture, async () => {
@@ -265,8 +266,8 @@ export const nodeScenarios: readonly Scenario[] = [
       // Processes end with their daemon: after the restart of n2 all may be on n1.
       await ok(first, 'service', 'scale', 'web=0')
       // A node is ready a moment before it follows the catalog, and gets no task until then.
-      await ok(first, 'service', 'update', '--replicas=9', '--replicas-max-per-node=3', 'web')
-      await waitForSpread(fixture, 'web', [3, 3, 3])
+      await ok(first, 'service', 'update', '--replicas=3', '--replicas-max-per-node=1', 'web')
+      await waitForSpread(fixture, 'web', [1, 1, 1])
       assert.equal((await fixture.get(third, webPort)).status, 200)
       await ok(first, 'service', 'rm', 'web', 'chat')
       await waitFor('the engines are clean', async () => {

@@ -48,6 +48,7 @@ export const placementScenarios: readonly Scenario[] = [
   },
   {
     name: 'restarts tasks exactly as often as their restart policy allows',
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       const fails = ['busybox', 'sh', '-c', 'exit 3']
       const twice = ['--restart-condition', 'on-failure', '--restart-max-attempts', '1']
