@@ -147,7 +147,8 @@ test('concurrent creates get different subnets, and only one of two that overlap
 test('concurrent services get different virtual IPs', async () => {
   await using server = await startApi()
   await addNetwork(server, 'back')
-  holdProposals(server, 20)
+  // Writes of services take turns, and each that is held delays the next by seconds.
+  holdProposals(server, 3)
   const names = Array.from({ length: 20 }, (_, at) => `s${at}`)
   await Promise.all(names.map((name) => postService(server, name, ['back'])))
   const { text } = await server.call('GET', '/services')

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { afterEach, beforeEach, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeId } from '#mesh/base/ids.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { freePort } from '../test-tasks.ts'
@@ -57,10 +58,11 @@ test('a request to a silent node is retried if it is safe and another task exist
   const unsafe = sendRaw(proxy, get('POST / HTTP/1.1', 'Content-Length: 0'))
   await eventually(() => assert.equal(responders.length, 2))
   proxy.silentNodes.add(nodeId('far'))
-  // A request for which there is no task waits for a second, and so for several sweeps.
-  assert.equal(statusOf(await sendRaw(proxy, get())), 503)
+  // Nobody gets an answer during several sweeps.
+  const later = sendRaw(proxy, get())
+  assert.equal(await Promise.race([safe, unsafe, later, sleep(1500, 'none')]), 'none')
   proxy.route({ near })
-  assert.equal(statusOf(await safe), 204)
+  assert.deepEqual([statusOf(await safe), statusOf(await later)], [204, 204])
   for (const respond of responders) respond()
   assert.equal(statusOf(await unsafe), 200)
   assert.equal(proxy.upstream.counters.retries, 1)

@@ -31,7 +31,10 @@ const commands = {
   stack: 'stack deploy -c - s',
 }
 const input = `services:
-  web: {image: i, ports: ["81:8080", "82:80"], deploy: {labels: {mesh.route: "a.test:80"}}}`
+  web:
+    image: i
+    ports: ["81:8080", "82:80"]
+    deploy: {labels: {mesh.route: "a.test:80"}, update_config: {monitor: 100ms}}`
 
 /** Runs a command, and lets its task take one step between two polls. */
 async function deploy(
