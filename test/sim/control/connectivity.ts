@@ -19,6 +19,7 @@ export const detourDelayMs = 3000
  * link or a detour.
  */
 export class Connectivity {
+  readonly nodes: readonly NodeId[]
   readonly #side = new Map<NodeId, number>()
   readonly #up = new Set<NodeId>()
   readonly #listeners: (() => void)[] = []
@@ -27,12 +28,9 @@ export class Connectivity {
   #cut: (LinkCut & { readonly atMs: number }) | null = null
 
   constructor(nodes: readonly NodeId[], clock: Clock) {
+    this.nodes = nodes
     this.#clock = clock
     for (const node of nodes) this.#side.set(node, 0)
-  }
-
-  get nodes(): NodeId[] {
-    return [...this.#side.keys()]
   }
 
   onChange(listener: () => void): void {

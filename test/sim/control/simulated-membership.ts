@@ -19,7 +19,8 @@ const deadMs = 2000
 export class SimulatedMembership {
   readonly #deps: SimulatedMembershipDeps
   readonly #members = new Map<NodeId, Map<NodeId, Member>>()
-  readonly #silentSinceMs = new Map<string, number>()
+  /** By the node that observes, and then by its peer. */
+  readonly #silentSinceMs = new Map<NodeId, Map<NodeId, number>>()
   readonly #listeners = new Map<NodeId, (members: readonly Member[]) => void>()
 
   constructor(deps: SimulatedMembershipDeps) {
@@ -41,9 +42,7 @@ export class SimulatedMembership {
   onCrash(node: NodeId): void {
     this.#listeners.delete(node)
     this.#members.delete(node)
-    for (const other of this.#deps.connectivity.nodes) {
-      this.#silentSinceMs.delete(`${node} ${other}`)
-    }
+    this.#silentSinceMs.delete(node)
   }
 
   #membersOf(node: NodeId): Map<NodeId, Member> {
@@ -68,15 +67,17 @@ export class SimulatedMembership {
   /** Returns null for a peer that the node has never seen. */
   #stateOf(node: NodeId, other: NodeId): MemberState | null {
     const { clock, connectivity, random } = this.#deps
-    const pair = `${node} ${other}`
-    const isRelayed = connectivity.isUp(other) && connectivity.hasRelay(node, other)
-    if (connectivity.reaches(node, other) || isRelayed) {
-      this.#silentSinceMs.delete(pair)
+    const silentSinceMs = this.#silentSinceMs.getOrInsertComputed(node, () => new Map())
+    const isHeard =
+      connectivity.reaches(node, other) ||
+      (connectivity.isUp(other) && connectivity.hasRelay(node, other))
+    if (isHeard) {
+      silentSinceMs.delete(other)
       return 'alive'
     }
     if (!this.#membersOf(node).has(other)) return null
-    const since = this.#silentSinceMs.get(pair) ?? clock.monotonicMs() + random.below(400)
-    this.#silentSinceMs.set(pair, since)
+    const since = silentSinceMs.get(other) ?? clock.monotonicMs() + random.below(400)
+    silentSinceMs.set(other, since)
     const silentMs = clock.monotonicMs() - since
     return silentMs > deadMs ? 'dead' : silentMs > suspectMs ? 'suspect' : 'alive'
   }
