@@ -107,7 +107,6 @@ export async function buildShop(
   fixture: EngineFixture,
   tag: string,
   additions: Readonly<Record<string, string>> = {},
-  machines: readonly Machine[] = fixture.machines,
 ): Promise<void> {
   const dir = join(fixture.dir, `shop-${tag}`)
   for (const [path, text] of [...Object.entries(shopSources(tag)), ...Object.entries(additions)]) {
@@ -115,6 +114,8 @@ export async function buildShop(
     await writeFile(join(dir, path), text, { flag: 'a' })
   }
   await Promise.all(
-    machines.flatMap(({ engine }) => engine?.docker('build', '-t', `shop:${tag}`, dir) ?? []),
+    fixture.machines.flatMap(
+      ({ engine }) => engine?.docker('build', '-t', `shop:${tag}`, dir) ?? [],
+    ),
   )
 }

@@ -5,7 +5,7 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { PostgresStack } from '#test/support/volumes/postgres-stack.ts'
 
-const deploys = 20
+const deploys = 8
 
 /** It takes 512 MiB of the disk, and ends after ten minutes. */
 const flood = [

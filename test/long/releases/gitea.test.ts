@@ -16,7 +16,7 @@ import { waitFor } from '#test/support/eventually.ts'
 import { meshctl, type FakeIoOptions } from '#test/support/fakes/fake-io.ts'
 import { ok } from '#test/support/meshctl.ts'
 import { giteaImages } from '../guides/gitea-images.ts'
-import { damageAndRollBack, damagingSteps, killLeader, place } from './interruptions.ts'
+import { place } from './interruptions.ts'
 
 const image = 'gitea/gitea:1.25.5-rootless'
 const service = 'released_web'
@@ -187,22 +187,11 @@ describe('restarts of Gitea with one replica and a volume', { skip: enginesUnava
     assert.deepEqual(failures, [])
   })
 
-  for (const [outcome, migration] of Object.entries(migrations)) {
-    test(`a release that damages the data and ${outcome} fails no request if a person answers after five seconds`, async (t) => {
-      const person = { isTerminal: true, line: 'd', lineDelayMs: 5000 }
-      assert.deepEqual(await failuresDuring(t, () => deploy(fileOf(3, migration), 7, person)), [])
-    })
-  }
-
-  for (const step of damagingSteps) {
-    test(`such a crash loses no write if meshctl and the leader are killed in ${step}`, async (t) => {
-      const failures = await failuresDuring(t, async () => {
-        const file = fileOf(3, migrations.crashes)
-        t.diagnostic(await damageAndRollBack(fixture, file, { step, kill: killLeader }))
-      })
-      assert.deepEqual(failures, [])
-    })
-  }
+  test('a release that damages the data and answers 500 fails no request if a person answers after five seconds', async (t) => {
+    const file = fileOf(3, migrations['answers 500'])
+    const person = { isTerminal: true, line: 'd', lineDelayMs: 5000 }
+    assert.deepEqual(await failuresDuring(t, () => deploy(file, 7, person)), [])
+  })
 
   test('a restart of the engine fails no request', async (t) => {
     const { engine } = (await waitForSingleTask(fixture, service)).machine

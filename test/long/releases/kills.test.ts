@@ -1,4 +1,5 @@
-// Each outcome of a release, with `meshctl` and the leader killed in it. The data's home loses its power in every step.
+// Each outcome of a release, with `meshctl` and the leader killed in it. `npm run test:long -- --soak interruptions`
+// also kills the leader in every other step, and cuts the power of the data's home in every step.
 import assert from 'node:assert/strict'
 import { after, before, describe, test, type TestContext } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
@@ -17,6 +18,8 @@ import {
   place,
   readStack,
 } from './interruptions.ts'
+
+const isSoak = process.env['MESH_INTERRUPTIONS'] === 'all'
 
 /** Stores the query of a request as a row, and answers with the first row. */
 const page = `#!/bin/sh
@@ -118,14 +121,16 @@ describe('a deploy that is interrupted', { skip: enginesUnavailable() }, () => {
 
   const damaging = fileOf('bad', { web: 'echo damaged >/data/rows; sleep 1; exit 1' })
 
-  test('changed data returns if meshctl and the leader are killed', async (t) => {
-    const answers = await answersDuring(t, 'good', () =>
-      damageAndRollBack(fixture, damaging, { step: 'installing', kill: killLeader }),
-    )
-    assert.deepEqual(answers, ['good'])
-  })
+  for (const step of isSoak ? damagingSteps : (['installing'] as const)) {
+    test(`changed data returns if meshctl and the leader are killed in ${step}`, async (t) => {
+      const answers = await answersDuring(t, 'good', () =>
+        damageAndRollBack(fixture, damaging, { step, kill: killLeader }),
+      )
+      assert.deepEqual(answers, ['good'])
+    })
+  }
 
-  for (const step of damagingSteps) {
+  for (const step of isSoak ? damagingSteps : []) {
     test(`changed data returns if meshctl and the home are killed in ${step}`, async (t) => {
       const answers = await answersDuring(t, 'good', () =>
         damageAndRollBack(fixture, damaging, { step, kill: cutPowerOfHome }),

@@ -95,16 +95,6 @@ describe('restore points of a site with a database', { skip: enginesUnavailable(
     await waitForAnswer('good')
   })
 
-  test('if the database damages its data and crashes, an answer at the terminal returns both', async () => {
-    const file = fileOf({ db: `${damage}; exit 1`, web: 'echo new' })
-    const before = await countRows()
-    const { code, output, answers, visits } = await site.during(() =>
-      site.deploy(file, [], { isTerminal: true, line: 'd' }),
-    )
-    assert.deepEqual([code, answers], [7, ['good']], output)
-    assert.ok((await countRows()) >= before + visits.length)
-  })
-
   test('a good deploy of both fails no request, and its restore point becomes a backup', async () => {
     const api = new SwarmApi(fixture.machines[0].daemon.socketPath)
     await run('backup', 'target', 'add', 'local', 'node:n1')

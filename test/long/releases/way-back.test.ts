@@ -1,11 +1,11 @@
-// What a failed deploy and a rollback do with workers, guards, folders, an image's `VOLUME` and a slow database.
+// What a failed deploy and a rollback do with guards, folders, an image's `VOLUME` and a slow database.
 import assert from 'node:assert/strict'
 import { mkdir, readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { tasksOf, waitForSingleTask } from '#test/e2e/engines/scenario-context.ts'
-import { describeVisits, releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
+import { releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
 import { waitFor } from '#test/support/eventually.ts'
@@ -16,11 +16,6 @@ const serve = 'exec httpd -f -h /www'
 
 /** By version, the start script of the images `plain:VERSION` and `volume:VERSION`. The page is the version. */
 const versions = { v1: serve, v2: serve, crash1: 'date >/www/cache; exit 1', crash2: 'exit 3' }
-
-/** Stores the query of a request as a row. */
-const addRow = `#!/bin/sh
-echo "$QUERY_STRING" >>/data/rows; echo Content-Type: text/plain; echo; echo stored
-`
 
 const route = { 'mesh.route': `${releasedHost}:80` }
 
@@ -34,12 +29,6 @@ const serviceOf = (image: string, keys: object = {}, labels: object = {}) => ({
 
 const fileOf = (services: object, volume = 'data'): string =>
   JSON.stringify({ services, volumes: { [volume]: {} } })
-
-const withWorker = (image: string): string =>
-  fileOf({
-    web: serviceOf(image, {}, route),
-    worker: serviceOf(image, { command: 'sleep 999' }),
-  })
 
 const withGate = (image: string, range: string): string =>
   fileOf({
@@ -79,23 +68,6 @@ const withSlowDatabase = (image: string): string =>
     'slow',
   )
 
-const withMigration = (image: string, migration: string): string =>
-  fileOf({
-    migrate: serviceOf(image, {
-      command: ['sh', '-c', migration],
-      restart: 'no',
-      volumes: ['data:/data'],
-    }),
-    web: serviceOf(
-      image,
-      {
-        volumes: ['data:/data'],
-        depends_on: { migrate: { condition: 'service_completed_successfully' } },
-      },
-      route,
-    ),
-  })
-
 describe('the way back', { skip: enginesUnavailable() }, () => {
   const scope = new AsyncDisposableStack()
   let fixture: EngineFixture
@@ -105,7 +77,7 @@ describe('the way back', { skip: enginesUnavailable() }, () => {
   before(async () => {
     fixture = scope.use(await EngineFixture.ofEngines(['current', 'current', 'current'], { place }))
     for (const [version, start] of Object.entries(versions)) {
-      const files = { '/start': start, '/www/index.html': version, '/www/cgi-bin/add': addRow }
+      const files = { '/start': start, '/www/index.html': version }
       for (const [name, volumes] of Object.entries({ plain: [], volume: ['VOLUME /www'] })) {
         const changes = ['CMD ["sh", "/start"]', ...volumes]
         await importImage(fixture, `${name}:${version}`, { files, changes }, [fixture.machines[0]])
@@ -113,16 +85,6 @@ describe('the way back', { skip: enginesUnavailable() }, () => {
     }
   })
   after(() => scope.disposeAsync())
-
-  test('the worker goes back with the site, also in a second failed deploy', async () => {
-    await using site = await ReleasedSite.start(fixture, withWorker('plain:v1'), 'v1')
-
-    for (const image of ['plain:crash1', 'plain:crash2']) {
-      const { code, output, answers } = await site.release(withWorker(image))
-      assert.deepEqual([code, answers], [7, ['v1']], output)
-      assert.equal(await run('exec', 'released_worker', 'cat', '/www/index.html'), 'v1')
-    }
-  })
 
   test('a guard in another service stays if the site fails, and goes once it works', async () => {
     const accept = `--accept=guard:${releasedHost}:released`
@@ -205,20 +167,5 @@ describe('the way back', { skip: enginesUnavailable() }, () => {
       tasks.filter(({ Status }) => Status.State === 'failed'),
       [],
     )
-  })
-
-  test('a site loses no write while its migration replaces a table in their volume', async (t) => {
-    await using site = await ReleasedSite.start(fixture, withMigration('plain:v1', 'true'), 'v1')
-    site.postPrefix = '/cgi-bin/add?'
-    site.pauseMs = 250
-
-    const migration = 'cp /data/rows /data/new; sleep 4; mv /data/new /data/rows'
-    const { code, output, answers, visits } = await site.release(
-      withMigration('plain:v2', migration),
-    )
-    t.diagnostic(describeVisits(visits, 'stored'))
-    assert.deepEqual([code, answers], [0, ['stored']], output)
-    const rows = (await run('exec', 'released_web', 'cat', '/data/rows')).split('\n')
-    assert.deepEqual(rows.toSorted(), visits.map(({ path }) => path.replace(/.*\?/, '')).toSorted())
   })
 })

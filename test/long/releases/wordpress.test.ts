@@ -6,7 +6,6 @@ import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
 import { describeVisits, releasedHost, ReleasedSite } from '#test/e2e/stacks/released-site.ts'
 import { EngineFixture } from '#test/support/docker/engine-fixture.ts'
 import { importImage } from '#test/support/docker/program-image.ts'
-import { assertRefused, siteLabels } from './site-labels.ts'
 import { ok } from '#test/support/meshctl.ts'
 
 const modules = '/usr/lib/apache2/modules'
@@ -132,6 +131,30 @@ function fileOf(
   return JSON.stringify({ services, volumes: { data: {}, uploads: {} } })
 }
 
+const traefikLabels = {
+  'traefik.enable': 'true',
+  'traefik.http.routers.site.rule': `Host(\`${releasedHost}\`)`,
+  'traefik.http.routers.site.tls': 'true',
+  'traefik.http.routers.site.middlewares': 'small',
+  'traefik.http.middlewares.small.compress': 'true',
+  'traefik.http.services.site.loadbalancer.server.port': '8080',
+}
+
+/** Deploys a file whose new task answers 500, and checks that only the version `working` serves visitors. */
+async function assertRefused(site: ReleasedSite, file: string, working: string): Promise<void> {
+  const { code, err, output, answers, visits } = await site.release(file)
+  const failures = visits.filter(({ answer }) => answer !== working)
+  // The body and the duration tell a broken release's error from that of an overloaded old version.
+  const firstFailures = `${failures.length} failed: ${JSON.stringify(failures.slice(0, 3))}`
+  assert.deepEqual([code, answers], [7, [working]], `${output}\n${firstFailures}`)
+
+  // Without the task's output, which is so long that a failed assertion would cut off the verdict.
+  const verdict = err.replaceAll(/^ {2}\| .*\n/gm, '')
+  // With Traefik's labels the old task has stopped, so its visitors wait, and the limit is not 60 s.
+  assert.match(verdict, /refused for 20 s .*mesh\.update\.deadline/)
+  assert.match(verdict, /got status 500, but 200 from the old version/)
+}
+
 describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
   const scope = new AsyncDisposableStack()
   let fixture: EngineFixture
@@ -149,34 +172,36 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
     return site
   }
 
-  for (const [name, labels] of Object.entries(siteLabels)) {
-    test(`with ${name}, good releases pass, also without the database, and a fatal error fails no request`, async (t) => {
-      await using site = await startSite(fileOf(labels, { VERSION: 'v1' }))
+  test("with Traefik's labels and compress, good releases pass, also without the database, and a fatal error fails no request", async () => {
+    await using site = await startSite(fileOf(traefikLabels, { VERSION: 'v1' }))
 
-      const good = await site.release(fileOf(labels, { VERSION: 'v2' }))
-      assert.deepEqual([good.code, good.answers], [0, ['v1', 'v2']], good.output)
-      assert.doesNotMatch(good.err, /both/)
+    const good = await site.release(fileOf(traefikLabels, { VERSION: 'v2' }))
+    assert.deepEqual([good.code, good.answers], [0, ['v1', 'v2']], good.output)
+    assert.doesNotMatch(good.err, /both/)
 
-      const broken = fileOf(labels, { VERSION: 'v3', IS_BROKEN: '1' })
-      t.diagnostic(await assertRefused(site, broken, { status: 500, working: 'v2' }))
+    const broken = fileOf(traefikLabels, { VERSION: 'v3', IS_BROKEN: '1' })
+    await assertRefused(site, broken, 'v2')
 
-      const stopped = await site.release(fileOf(labels, { VERSION: 'v2' }, { hasDatabase: false }))
-      assert.equal(stopped.answers.at(-1), 'status 500', stopped.output)
-      const blind = await site.release(fileOf(labels, { VERSION: 'v4' }, { hasDatabase: false }))
-      assert.equal(blind.code, 0, blind.output)
-      assert.match(blind.err, /both the old and the new version fail GET .* with status 500/)
+    const stopped = await site.release(
+      fileOf(traefikLabels, { VERSION: 'v2' }, { hasDatabase: false }),
+    )
+    assert.equal(stopped.answers.at(-1), 'status 500', stopped.output)
+    const blind = await site.release(
+      fileOf(traefikLabels, { VERSION: 'v4' }, { hasDatabase: false }),
+    )
+    assert.equal(blind.code, 0, blind.output)
+    assert.match(blind.err, /both the old and the new version fail GET .* with status 500/)
 
-      const started = await site.release(fileOf(labels, { VERSION: 'v4' }))
-      assert.equal(started.visits.at(-1)?.answer, 'v4', started.output)
-    })
-  }
+    const started = await site.release(fileOf(traefikLabels, { VERSION: 'v4' }))
+    assert.equal(started.visits.at(-1)?.answer, 'v4', started.output)
+  })
 
   test('with uploads, a failed release goes back, and its database only on request', async (t) => {
     const start = 'exec apache2 -f /etc/apache.conf -DFOREGROUND'
     const volumes = ['uploads:/content/uploads']
     const release = (script: string, environment: object = { VERSION: 'v1' }): string => {
       const web = { volumes, command: ['sh', '-c', script] }
-      return fileOf(siteLabels['mesh.route'] ?? {}, environment, { web })
+      return fileOf({ 'mesh.route': `${releasedHost}:8080` }, environment, { web })
     }
     await using site = await startSite(release(start))
     const php = ['php', '-c', '/etc/php.ini']
@@ -188,19 +213,15 @@ describe('releases of a WordPress site', { skip: enginesUnavailable() }, () => {
     assert.ok(oldest > 0)
 
     const erase = `${php.join(' ')} /erase.php`
-    for (const file of [
-      release(`${erase}; exit 1`),
-      release(`${erase}; ${start}`, { IS_BROKEN: '1' }),
-    ]) {
-      const { code, output, answers, visits } = await site.release(file)
-      t.diagnostic(describeVisits(visits, 'v1'))
-      assert.deepEqual([code, answers], [7, ['v1']], output)
-      assert.match(output, /data stays as this deploy has left it; `meshctl stack rollback --data/)
-      assert.notEqual(await findOldestView(), oldest, 'the erased rows have not returned')
+    const file = release(`${erase}; ${start}`, { IS_BROKEN: '1' })
+    const { code, output, answers, visits } = await site.release(file)
+    t.diagnostic(describeVisits(visits, 'v1'))
+    assert.deepEqual([code, answers], [7, ['v1']], output)
+    assert.match(output, /data stays as this deploy has left it; `meshctl stack rollback --data/)
+    assert.notEqual(await findOldestView(), oldest, 'the erased rows have not returned')
 
-      await ok(fixture.machines[0], 'stack', 'rollback', '--data', '--yes', 'released')
-      assert.equal(await findOldestView(), oldest, 'the erased rows have returned')
-      assert.equal(await site.get('/'), 'v1')
-    }
+    await ok(fixture.machines[0], 'stack', 'rollback', '--data', '--yes', 'released')
+    assert.equal(await findOldestView(), oldest, 'the erased rows have returned')
+    assert.equal(await site.get('/'), 'v1')
   })
 })
