@@ -278,10 +278,9 @@ describe('a site on the previous published release', { skip }, () => {
     assert.deepEqual(await versions(), [previousVersion, productVersion, previousVersion])
   })
 
-  test('serves during a deploy and a backup under a leader of the previous release', async () => {
+  test('serves during a backup under a leader of the previous release', async () => {
     await underLoad(async () => {
       await moveLeadershipFrom(h(2))
-      await deployApp('v2')
       mixedBackup = await backUp()
     })
   })
@@ -294,9 +293,8 @@ describe('a site on the previous published release', { skip }, () => {
     assert.deepEqual(await versions(), [previousVersion, productVersion, productVersion])
   })
 
-  test('serves during a deploy and a backup under a leader of the new release', async () => {
+  test('serves during a backup under a leader of the new release', async () => {
     await underLoad(async () => {
-      await deployApp('v3')
       assert.notEqual(await backUp(), mixedBackup)
     })
   })
@@ -311,12 +309,15 @@ describe('a site on the previous published release', { skip }, () => {
   })
 
   test('keeps its tasks when the same files are deployed again', async () => {
-    await underLoad(() => onLaptop(deployScript('v3')))
-    await assertServes(['v3', ...notes])
+    await underLoad(() => onLaptop(deployScript('v1')))
+    await assertServes(['v1', ...notes])
   })
+
+  // No earlier, because a deploy is refused while a manager runs 1.4.
+  test('serves during a deploy', () => underLoad(() => deployApp('v2')))
 
   test('restores a backup that was taken while the versions differed', async () => {
     await onLaptop(`meshctl volume restore --yes --at ${mixedBackup} notes_data`)
-    await assertServes(['v3', 'The first note', 'A note of v1', 'A note of v2'])
+    await assertServes(['v2', 'The first note', 'A note of v1'])
   })
 })
