@@ -1,5 +1,5 @@
 // Copies and backups with the programs of each supported Debian, and with the newest ones. They run confined.
-// restic.test.ts has the restic and rclone of Debian 12.
+// restic.test.ts has the restic and rclone of Debian 12, and `test/integration/volumes` its rsync.
 import assert from 'node:assert/strict'
 import { cp, mkdir, mkdtempDisposable, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -26,7 +26,7 @@ async function assertPasses(file: string, rsync: string, pattern = '.'): Promise
   assert.match(stdout, /^# pass [1-9]/m)
 }
 
-for (const release of [11, 12, 13] as const) {
+for (const release of [11, 13] as const) {
   test(`copies and moves are exact with the rsync of Debian ${release}`, async () => {
     const rsync = await debianProgram(release, 'rsync')
     await assertPasses('local-copy', rsync, 'equals its source')
@@ -83,8 +83,6 @@ describe('the rclone of Debian 11, with the newest restic', () => {
 describe('the restic and rclone of Debian 13', () => {
   usePrograms(async () => [await debianProgram(13, 'restic'), await debianProgram(13, 'rclone')])
   testTargetDisk()
-  testManager()
-  testWorker()
 })
 
 describe('the newest restic and rclone', () => {

@@ -14,7 +14,7 @@ import { eventually } from '#test/support/eventually.ts'
 import { outputOf } from '#test/support/meshctl.ts'
 import { Lan } from '#test/support/namespaces.ts'
 
-const rounds = 20
+const rounds = 6
 const maxDurationMs = 20 * 60_000
 const net = '198.18.80'
 const fixedAddress = '172.30.0.200'

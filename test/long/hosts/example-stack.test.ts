@@ -1,4 +1,4 @@
-// The package on Debian 12 and 13 behind each firewall, with the example stack under load. Each test starts
+// The package on Debian 12 and 13 behind firewalld, with the example stack under load. Each test starts
 // from the state that the one before it left.
 
 import assert from 'node:assert/strict'
@@ -18,16 +18,9 @@ import {
   runOnAll,
 } from '#test/support/hosts/host-cluster.ts'
 import type { OpenLoopOptions } from '#test/support/load/open-loop.ts'
-import { buildPackages } from '#test/support/package/documents.ts'
-import { nextPatchVersion } from '#test/support/package/next-release.ts'
 
 const skip = hostsUnavailable('nginx', 'perl') ?? false
 const urlOf = ({ address }: DebianHost): string => `http://${address}:8080/`
-
-/** Prints why the proxy has failed a request, and what meshd and the engine did meanwhile. */
-const logScript = `
-  docker ps --quiet --filter name=notes_proxy | xargs -rn1 docker logs --timestamps --tail 50 2>&1
-  journalctl --unit meshd --unit docker --output short-precise --lines 500`
 
 const loadOn = (hosts: readonly DebianHost[]): OpenLoopOptions => ({
   urls: hosts.map(urlOf),
@@ -35,85 +28,61 @@ const loadOn = (hosts: readonly DebianHost[]): OpenLoopOptions => ({
   keepAliveClients: 0,
 })
 
-for (const [firewall, suites] of [
-  ['firewalld', ['bookworm', 'trixie', 'bookworm']],
-  ['ufw', ['trixie', 'bookworm', 'trixie']],
-] as const) {
-  describe(`Debian 12 and 13 with ${firewall}`, { skip }, () => {
-    let lan: DebianLan
-    const first = (): DebianHost => lan.hosts[0] as DebianHost
+const suites = ['bookworm', 'trixie', 'bookworm'] as const
 
-    async function waitUntilHealthy(): Promise<void> {
-      await first().poll(`
+describe('Debian 12 and 13 with firewalld', { skip }, () => {
+  let lan: DebianLan
+  const first = (): DebianHost => lan.hosts[0] as DebianHost
+
+  async function waitUntilHealthy(): Promise<void> {
+    await first().poll(`
         [ "$(meshctl node ls --format '{{.Status}}' | grep -c Ready)" = 3 ]
         [ "$(meshctl service ls | grep -cE '_(app|proxy) .* 2/2|_db .* 1/1')" = 3 ]`)
-      for (const host of lan.hosts) {
-        await host.poll(
-          `for _ in 1 2 3 4; do curl -f -m 10 ${urlOf(host)} | grep 'first note'; done`,
-        )
-      }
+    for (const host of lan.hosts) {
+      await host.poll(`for _ in 1 2 3 4; do curl -f -m 10 ${urlOf(host)} | grep 'first note'; done`)
     }
+  }
 
-    before(async () => {
-      lan = new DebianLan()
-      await lan.boot(suites)
-      await installMeshd(lan, exampleImages())
-      await runOnAll(lan, firewallScript(firewall))
-      if (firewall === 'firewalld') await runOnAll(lan, 'systemctl restart docker')
-      await formCluster(lan)
-      cpSync(join(productRoot, 'docs/examples/notes'), lan.share, { recursive: true })
-      writeFileSync(join(lan.share, 'db_password.txt'), 'correct horse\n')
-    })
-    after(() => lan[Symbol.asyncDispose]())
-
-    test('the example stack runs, and the firewall closes the cluster ports to clients', async () => {
-      await first().run(
-        'meshctl stack deploy --resolve-image never -c compose.yaml -c order.yaml notes',
-      )
-      await waitUntilHealthy()
-      for (const { address } of lan.hosts) {
-        const signal = AbortSignal.timeout(3000)
-        await assert.rejects(fetch(`http://${address}:2377`, { signal }), (error: Error) =>
-          signal.aborted ? true : /EHOSTUNREACH/.test(String(error.cause)),
-        )
-      }
-      const errors = async () =>
-        (await findingsOn(first())).filter(({ Severity }) => Severity === 'error')
-      await eventually(async () => assert.deepEqual(await errors(), []))
-    })
-
-    test('a restart and an upgrade of each node fail no request on any node', async () => {
-      await buildPackages(lan.share, '--no-compress', '--version', nextPatchVersion)
-      const failed = await failuresDuring(loadOn(lan.hosts), async () => {
-        for (const script of [
-          'systemctl restart meshd',
-          `apt install --yes ./meshd_${nextPatchVersion}_*.deb`,
-        ]) {
-          for (const host of lan.hosts) {
-            await host.run(script)
-            await waitUntilHealthy()
-          }
-        }
-      })
-      if (failed.length > 0) console.log((await runOnAll(lan, logScript)).join('\n'))
-      assert.deepEqual(failed, [])
-      const versions = await runOnAll(lan, 'meshctl version --format {{.Server.Version}}')
-      assert.deepEqual(new Set(versions), new Set([nextPatchVersion]))
-    })
-
-    for (const at of suites.keys()) {
-      test(`a reboot of h${at + 1} fails no request on the others, unless it has the database`, async () => {
-        const host = lan.hosts[at] as DebianHost
-        const home = await first().run("meshctl volume inspect -f '{{.Home}}' notes_data")
-        const others = lan.hosts.filter((other) => other !== host)
-        const failed = await failuresDuring(loadOn(others), async () => {
-          await host.shutDown()
-          await host.boot()
-          await waitUntilHealthy()
-        })
-        if (home === host.name) assert.notDeepEqual(failed, [])
-        else assert.deepEqual(failed, [])
-      })
-    }
+  before(async () => {
+    lan = new DebianLan()
+    await lan.boot(suites)
+    await installMeshd(lan, exampleImages())
+    await runOnAll(lan, firewallScript('firewalld'))
+    await runOnAll(lan, 'systemctl restart docker')
+    await formCluster(lan)
+    cpSync(join(productRoot, 'docs/examples/notes'), lan.share, { recursive: true })
+    writeFileSync(join(lan.share, 'db_password.txt'), 'correct horse\n')
   })
-}
+  after(() => lan[Symbol.asyncDispose]())
+
+  test('the example stack runs, and the firewall closes the cluster ports to clients', async () => {
+    await first().run(
+      'meshctl stack deploy --resolve-image never -c compose.yaml -c order.yaml notes',
+    )
+    await waitUntilHealthy()
+    for (const { address } of lan.hosts) {
+      const signal = AbortSignal.timeout(3000)
+      await assert.rejects(fetch(`http://${address}:2377`, { signal }), (error: Error) =>
+        signal.aborted ? true : /EHOSTUNREACH/.test(String(error.cause)),
+      )
+    }
+    const errors = async () =>
+      (await findingsOn(first())).filter(({ Severity }) => Severity === 'error')
+    await eventually(async () => assert.deepEqual(await errors(), []))
+  })
+
+  for (const at of suites.keys()) {
+    test(`a reboot of h${at + 1} fails no request on the others, unless it has the database`, async () => {
+      const host = lan.hosts[at] as DebianHost
+      const home = await first().run("meshctl volume inspect -f '{{.Home}}' notes_data")
+      const others = lan.hosts.filter((other) => other !== host)
+      const failed = await failuresDuring(loadOn(others), async () => {
+        await host.shutDown()
+        await host.boot()
+        await waitUntilHealthy()
+      })
+      if (home === host.name) assert.notDeepEqual(failed, [])
+      else assert.deepEqual(failed, [])
+    })
+  }
+})

@@ -50,10 +50,7 @@ export async function startExampleCluster(scope: AsyncDisposableStack): Promise<
 const sourceOf = (example: string): string => join(productRoot, 'docs/examples', example)
 
 /** Returns the socket of an engine that has built the Dockerfiles of these folders. */
-export async function startBuildEngine(
-  scope: AsyncDisposableStack,
-  folders: string[],
-): Promise<string> {
+async function startBuildEngine(scope: AsyncDisposableStack, folders: string[]): Promise<string> {
   const script = join(import.meta.dirname, 'build-engine.sh')
   const child = spawn('env', inRunnerNetwork(script, ...folders))
   const log = text(child.stderr)

@@ -53,10 +53,7 @@ export async function startReplicatedSite(scope: AsyncDisposableStack): Promise<
 }
 
 /** Deploys the README's application, connected to the database of a stack. */
-export async function deployShop(
-  folder: Pick<ExampleCopy, 'write' | 'run'>,
-  stack: string,
-): Promise<void> {
+export async function deployShop(folder: ExampleCopy, stack: string): Promise<void> {
   const readme = readSourceFile('docs/examples/postgres-ha/README.md')
   const application = /```yaml\n([^]*?)```/.exec(readme)?.[1] ?? ''
   folder.write('shop.yaml', application.replaceAll(/db(?=_primary|_clients)/g, stack))
@@ -80,7 +77,7 @@ export async function execOn(
 }
 
 /** Asserts that a response of Patroni's `GET /cluster` has a primary, and two standbys that stream. */
-export function assertReplicates(response: string): void {
+function assertReplicates(response: string): void {
   const { members } = JSON.parse(response) as { members: PatroniMember[] }
   const states = members.map(({ role, state }) => `${role} ${state}`).toSorted()
   assert.deepEqual(states, ['leader running', 'replica streaming', 'sync_standby streaming'])

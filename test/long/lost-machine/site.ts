@@ -28,64 +28,40 @@ configs:
 `
 
 /** Writes `site.yaml` and the site's program into a user's folder. */
-export function writeSite(folder: Pick<ExampleCopy, 'write'>): void {
+export function writeSite(folder: ExampleCopy): void {
   folder.write('site.yaml', siteFile)
   folder.write('server.py', readFileSync(join(import.meta.dirname, 'server.py'), 'utf8'))
 }
-
-/** Returns the stack file of a site on SQLite, whose data is in `/data`. */
-export const sqliteSiteFile = (site: string, service: object): string =>
-  JSON.stringify({
-    services: {
-      web: {
-        command: ['python3', '/server.py'],
-        user: 'root',
-        init: true,
-        configs: [{ source: 'server', target: '/server.py' }],
-        deploy: { labels: { 'mesh.route': `${site}:8000` } },
-        ...service,
-      },
-    },
-    configs: { server: { file: 'server.py' } },
-  })
 
 /** Returns the address for a visitor's next connection. */
 type FindSite = () => string | Promise<string>
 
 /** Runs a statement through the site, and repeats it until the site confirms it. */
-export const querySite = (findSite: FindSite, sql: string, site = siteHost): Promise<string[]> =>
-  queryServer(
-    () => dial(findSite, site),
-    sql,
-    (socket) => openSession(socket, site),
-  )
+export const querySite = (findSite: FindSite, sql: string): Promise<string[]> =>
+  queryServer(() => dial(findSite), sql, openSession)
 
 /** Starts a visitor who writes all the time. */
-export async function startVisitor(
-  findSite: FindSite,
-  firstId = 1,
-  site = siteHost,
-): Promise<Ledger> {
-  await querySite(findSite, 'create table if not exists ledger (id int primary key)', site)
-  return new Ledger([() => dial(findSite, site)], firstId, (socket) => openSession(socket, site))
+export async function startVisitor(findSite: FindSite, firstId = 1): Promise<Ledger> {
+  await querySite(findSite, 'create table if not exists ledger (id int primary key)')
+  return new Ledger([() => dial(findSite)], firstId, openSession)
 }
 
-async function dial(findSite: FindSite, site: string): Promise<Socket> {
+async function dial(findSite: FindSite): Promise<Socket> {
   const host = await findSite()
-  const socket = connect({ host, port: 443, servername: site, rejectUnauthorized: false })
+  const socket = connect({ host, port: 443, servername: siteHost, rejectUnauthorized: false })
   socket.setTimeout(visitorTimeoutMs, () => socket.destroy(new Error('the site is silent')))
   await once(socket, 'secureConnect')
   return socket
 }
 
-function openSession(socket: Socket, site: string): SqlSession {
+function openSession(socket: Socket): SqlSession {
   const agent = new Agent({ keepAlive: true })
   agent.createConnection = () => socket
   return {
     async query(sql) {
       assert.ok(socket.writable, 'the connection was closed')
       const signal = AbortSignal.timeout(visitorTimeoutMs)
-      const outgoing = request({ agent, host: site, method: 'POST', signal }).end(sql)
+      const outgoing = request({ agent, host: siteHost, method: 'POST', signal }).end(sql)
       // An error after the headers also ends the body, and is reported there.
       outgoing.on('error', () => {})
       const [response] = (await once(outgoing, 'response')) as [IncomingMessage]

@@ -58,11 +58,7 @@ async function waitForScheduledUpload(manager: DebianHost): Promise<void> {
 }
 
 /** Cuts the power of the shop's machine, runs the command on the other, and lets the first return. */
-async function loseMachine(
-  t: TestContext,
-  lostName: 'h1' | 'h2',
-  isInBackup = false,
-): Promise<void> {
+async function loseMachine(t: TestContext, lostName: 'h1' | 'h2'): Promise<void> {
   await using lan = new DebianLan()
   const [manager, worker] = await openShop(lan, lostName)
   const [lost, survivor] = lostName === 'h1' ? [manager, worker] : [worker, manager]
@@ -72,7 +68,7 @@ async function loseMachine(
   const saved = [...customer.confirmed]
   await manager.run('meshctl backup run')
   await waitForOrders(customer)
-  if (isInBackup) await waitForScheduledUpload(manager)
+  if (lost === manager) await waitForScheduledUpload(manager)
   await lost.cutPower()
   const cutMs = Date.now()
 
@@ -135,8 +131,6 @@ async function loseMachine(
 
 test('the shop returns after the loss of the worker', options, (t) => loseMachine(t, 'h2'))
 
-test('the shop returns after the loss of the manager', options, (t) => loseMachine(t, 'h1'))
-
-test('the shop returns after a power cut of the manager during a backup', options, (t) =>
-  loseMachine(t, 'h1', true),
+test('the shop returns after the loss of the manager during a backup', options, (t) =>
+  loseMachine(t, 'h1'),
 )

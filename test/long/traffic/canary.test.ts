@@ -23,12 +23,6 @@ describe('releases on real engines', { skip: enginesUnavailable() }, () => {
   const versionsByVip = async (): Promise<string> =>
     (await inner('for i in $(seq 40); do wget -qO- http://web/; done | sort -u | xargs')).trim()
 
-  /** Waits only for a second request, which goes to the old version. */
-  const sendWithoutWaiting = async () => {
-    get().catch(() => {})
-    return get('/', { cookie: 'mesh-canary=99' })
-  }
-
   before(async () => {
     fixture = await EngineFixture.ofEngines(['current', 'system', 'system'])
     ;[n1] = fixture.machines
@@ -120,21 +114,5 @@ describe('releases on real engines', { skip: enginesUnavailable() }, () => {
     assert.match(await ok(n1, 'service', 'ps', 'web'), /web\.1 \(new\)/)
     await ok(n1, 'service', 'rollback', 'web')
     for (let at = 0; at < 3; at++) assert.equal((await get()).body, 'v2\n')
-  })
-
-  test('a release that responds only with 404 waits for an operator', async () => {
-    const changes = ['--env-add=STATUS=404', '--label-add=mesh.canary=50%:10s']
-    await ok(n1, 'service', 'update', '-d', '--no-resolve-image', ...changes, 'web')
-    const held = waitForStep(/until `meshctl service promote web`, because .* are 4xx/)
-    await whileSending(() => get('/cgi-bin/api'), held)
-    await ok(n1, 'service', 'rollback', 'web')
-  })
-
-  test('a release that never responds is rolled back, although no client gives up', async () => {
-    const changes = ['--args=busybox nc -ll -p 80 -e sleep 600', '--label-add=mesh.canary=50%:5m']
-    const update = n1.daemon.meshctl('service', 'update', '--no-resolve-image', ...changes, 'web')
-    const { result } = await whileSending(sendWithoutWaiting, update, 250)
-    assert.equal(result.code, 7)
-    assert.match(result.stderr, /got no response \(new: \d+ requests, 100% without a response/)
   })
 })

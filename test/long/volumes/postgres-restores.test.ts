@@ -1,6 +1,6 @@
-// PostgreSQL through restores: with power cuts at each step, after a failover, and after a forced recovery.
+// PostgreSQL through restores: with a lost home, after a failover, and after a forced recovery.
+// `interruptions.test.ts` has the faults at each step.
 import assert from 'node:assert/strict'
-import { readFile } from 'node:fs/promises'
 import { after, before, describe, test } from 'node:test'
 import type { VolumeReport } from '#model/volumes/report.ts'
 import { enginesUnavailable } from '#test/e2e/engines/run-scenarios.ts'
@@ -41,22 +41,6 @@ async function settle(): Promise<Machine> {
   return eventually(check, timeoutMs, 500)
 }
 
-async function findLeader(): Promise<Machine> {
-  const format = '--format={{.ManagerStatus}} {{.Hostname}}'
-  const listed = await ok(fixture.machines[0], 'node', 'ls', format)
-  return fixture.machines.find(({ name }) => listed.includes(`Leader ${name}`)) ?? assert.fail()
-}
-
-/** Returns as soon as a restore on `home` has begun a step. Only that node's own file shows the last one in time. */
-function reach(step: 'copying' | 'stopping' | 'installing', home: Machine): Promise<void> {
-  const path = `${home.engine?.volumeDir('db_data')}/transfer.json`
-  const check = async (): Promise<void> => {
-    if (step === 'stopping') assert.ok((await inspect(home)).Transfer?.HeldAt)
-    else assert.match(await readFile(path, 'utf8'), new RegExp(`"step":"${step}"`))
-  }
-  return eventually(check, timeoutMs, step === 'stopping' ? 50 : 1)
-}
-
 describe('PostgreSQL in restores', { skip: enginesUnavailable() }, () => {
   const scope = new AsyncDisposableStack()
   before(async () => {
@@ -75,30 +59,24 @@ describe('PostgreSQL in restores', { skip: enginesUnavailable() }, () => {
   })
   after(() => scope.disposeAsync())
 
-  for (const step of ['copying', 'stopping', 'installing'] as const) {
-    for (const role of ['home', 'leader'] as const) {
-      test(`has the data that the command states after a power cut of the ${role} while ${step}`, async (t) => {
-        const home = await settle()
-        const victim = role === 'home' ? home : await findLeader()
-        const [observer] = othersThan(victim, home)
-        const former = await database.addRows(observer)
-        const command = ['volume', 'restore', 'db_data', '--yes', '--from', backup.id]
-        const restoring = observer.daemon.meshctl(...command)
-        await reach(step, home)
-        await fixture.cutPower(victim)
-        if (step === 'stopping') await waitUntilDown(observer, victim)
-        await fixture.powerOn(victim)
-        const { code, stderr } = await restoring
-        t.diagnostic(
-          `${victim === home ? 'the home' : 'another node'} was cut; exit ${code} ${stderr}`,
-        )
-        await settle()
-        assert.equal(await database.content(observer), code === 0 ? backup.content : former)
-        if (code !== 0) assert.match(stderr, /its data is unchanged/)
-        database.assertOneServer()
-      })
-    }
-  }
+  test('has the data that the command states after its home was down while it stopped', async (t) => {
+    const home = await settle()
+    const [observer] = othersThan(home)
+    const former = await database.addRows(observer)
+    const command = ['volume', 'restore', 'db_data', '--yes', '--from', backup.id]
+    const restoring = observer.daemon.meshctl(...command)
+    await eventually(async () => assert.ok((await inspect(home)).Transfer?.HeldAt), timeoutMs, 50)
+    await fixture.cutPower(home)
+    await waitUntilDown(observer, home)
+    await fixture.powerOn(home)
+
+    const { code, stderr } = await restoring
+    t.diagnostic(`exit ${code} ${stderr}`)
+    await settle()
+    assert.equal(await database.content(observer), code === 0 ? backup.content : former)
+    if (code !== 0) assert.match(stderr, /its data is unchanged/)
+    database.assertOneServer()
+  })
 
   test('keeps the writes of a home that returns after a failover, and goes back and forth', async () => {
     const home = await settle()

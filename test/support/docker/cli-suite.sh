@@ -18,7 +18,7 @@ docker --version
 cd "$root"
 if [ $# = 0 ]; then
   set -- test/integration/docker/{docker-cli,cli-flag-parity}.test.ts \
-    test/e2e/{access,authorization,update,lifecycle/standby,edge/swarm-move}.test.ts \
+    test/e2e/{access,authorization,update,stacks,networks,lifecycle/standby,edge/swarm-move}.test.ts \
     test/long/{engines,suites/stacks,suites/networks,lifecycle/external-ca,traffic/scaling}.test.ts \
     test/long/{clients/clients,releases/releaser,swarm/beside}.test.ts
 fi
