@@ -1,5 +1,5 @@
 // What a quiet cluster costs: managers on real engines, with five global services and no traffic. This
-// checkout, the previous release and a real Swarm run side by side, each with three nodes and with one.
+// checkout and a peer run side by side, each with three nodes and with one.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -14,8 +14,8 @@ import * as cost from '#test/support/load/process-cost.ts'
 import { Lan } from '#test/support/namespaces.ts'
 import {
   buildPreviousRelease,
-  previousCommit,
   previousRelease,
+  previousVersion,
 } from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, quantile, type Result } from './result.ts'
@@ -23,6 +23,8 @@ import { formSwarm } from './stack.ts'
 import { printProgress } from './run-benchmarks.ts'
 
 interface IdleOptions {
+  /** A real Swarm, or the previous release. */
+  readonly peer: 'swarm' | 'previous'
   /** The number of `service ls` calls. */
   readonly rounds: number
   /** The period over which CPU and programs are measured. */
@@ -64,16 +66,16 @@ interface IdleSample {
   readonly ownMiB: number
 }
 
-/** Reports each figure as a ratio to the previous release, with Swarm's beside it. */
+/** Reports each figure as a ratio to the peer. */
 export async function* measureIdle(options: IdleOptions): AsyncIterable<Result> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-idle-'))
   await using scope = new AsyncDisposableStack()
   const release = join(folder.path, 'release')
   printProgress('building and starting the clusters')
   await buildRelease({ directory: release })
-  await buildPreviousRelease()
-  const roots = [release, previousRelease, null]
-  // By shape: this checkout, the previous release and Swarm.
+  if (options.peer === 'previous') await buildPreviousRelease()
+  const roots = [release, options.peer === 'previous' ? previousRelease : null]
+  // By shape: this checkout, and the peer.
   const groups: IdleCluster[][] = []
   for (const { nodes } of shapes) {
     const starts = roots.map((root, at) =>
@@ -89,55 +91,63 @@ export async function* measureIdle(options: IdleOptions): AsyncIterable<Result> 
   const before = groups.map((clusters) => clusters.map(sampleOf))
   await sleep(options.seconds * 1000)
   const after = groups.map((clusters) => clusters.map(sampleOf))
-  yield* shapes.flatMap((shape, at) =>
-    resultsOf(shape, before[at] ?? [], after[at] ?? [], options.seconds),
-  )
+  yield* shapes.flatMap((shape, at) => resultsOf(shape, before[at] ?? [], after[at] ?? [], options))
   const listMs = timeListings(groups[0] ?? [], options.rounds, folder.path)
-  yield compare('meshctl service ls, whole process', listMs, 'ms')
+  yield compare('time of service ls', listMs, 'ms', options.peer)
 }
 
 function resultsOf(
   { name }: (typeof shapes)[number],
   before: readonly IdleSample[],
   after: readonly IdleSample[],
-  seconds: number,
+  { peer, seconds }: IdleOptions,
 ): Result[] {
   const rates = (figureOf: (sample: IdleSample) => number): number[] =>
     after.map((sample, at) => (figureOf(sample) - figureOf(before[at] ?? sample)) / seconds)
   const percents = rates(({ ownSeconds, engineSeconds }) => 100 * (ownSeconds + engineSeconds))
-  const cpu = compare(`CPU of ${name}, with its engine`, percents, '% of a core')
+  const cpu = compare(`CPU of ${name}, with its engine`, percents, '% of a core', peer)
   const [engine = 0] = rates(({ engineSeconds }) => 100 * engineSeconds)
   const [wakeUps = 0] = rates((sample) => sample.wakeUps)
+  const spread = `${cpu.spread}; meshd's engine has ${formatNumber(engine)}; meshd wakes ${formatNumber(wakeUps)} times a second`
+  const memory = after.map(({ ownMiB }) => ownMiB)
+  const memoryName = `anonymous memory of meshd on ${name}`
+  if (peer === 'swarm') {
+    return [
+      { ...cpu, spread },
+      { name: memoryName, value: memory[0] ?? Number.NaN, unit: 'MiB' },
+    ]
+  }
+
   const [programs = 0, former = 0] = rates((sample) => programPeriodSeconds * sample.programs)
   // A shorter period has either none or all of the programs of the periodic check.
   const isWhole = seconds >= programPeriodSeconds
-  const memory = after.slice(0, 2).map(({ ownMiB }) => ownMiB)
   return [
-    {
-      ...cpu,
-      spread: `${cpu.spread}; the engine has ${formatNumber(engine)}; meshd wakes ${formatNumber(wakeUps)} times a second`,
-    },
+    { ...cpu, spread },
     {
       name: `programs that ${name} starts`,
       value: programs,
       unit: isWhole ? 'in five minutes' : `in five minutes, scaled from ${seconds} s`,
       ...(isWhole && { target: { atMost: former } }),
-      spread: `${previousCommit}: ${formatNumber(former)}`,
+      spread: `${previousVersion}: ${formatNumber(former)}`,
     },
-    compare(`anonymous memory of meshd on ${name}`, memory, 'MiB'),
+    compare(memoryName, memory, 'MiB', peer),
   ]
 }
 
-/** No figure may be worse than that of the previous release. */
-function compare(name: string, values: readonly number[], unit: string): Result {
-  const [ours = Number.NaN, former = Number.NaN, swarm] = values
-  const ofSwarm = swarm === undefined ? '' : `, Swarm ${formatNumber(swarm)}`
+/** No figure may be worse than that of the previous release. Against Swarm, there is no target. */
+function compare(
+  name: string,
+  values: readonly number[],
+  unit: string,
+  peer: IdleOptions['peer'],
+): Result {
+  const [ours = Number.NaN, theirs = Number.NaN] = values
   return {
     name,
-    value: ours / former,
-    unit: `of ${previousCommit}`,
-    target: { atMost: 1 },
-    spread: `${formatNumber(ours)} against ${formatNumber(former)} ${unit}${ofSwarm}`,
+    value: ours / theirs,
+    unit: peer === 'swarm' ? '× Swarm' : `of ${previousVersion}`,
+    ...(peer === 'previous' && { target: { atMost: 1 } }),
+    spread: `${formatNumber(ours)} against ${formatNumber(theirs)} ${unit}`,
   }
 }
 

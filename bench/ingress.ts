@@ -17,7 +17,14 @@ import {
 import { bytesOf, type Row } from './ingress/rows.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { costOf, underLoad } from './ingress/wrk.ts'
-import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import {
+  failuresOf,
+  formatNumber,
+  formatSpread,
+  quantile,
+  ratiosOf,
+  type Result,
+} from './result.ts'
 import { printRound } from './run-benchmarks.ts'
 
 export interface IngressBenchOptions extends ProxyChoice {
@@ -59,7 +66,7 @@ export async function* measureIngress(options: IngressBenchOptions): AsyncIterab
     yield* engines.map((engine) => table.result(row, engine))
     if (engines.includes('epoll') && engines.includes('io_uring')) yield table.epollResult(row)
   }
-  yield* table.failures()
+  yield table.failures()
 }
 
 interface Sample {
@@ -146,7 +153,9 @@ class SampleTable {
     const byProxy = this.#samples.get(row) ?? new Map<string, Sample[]>()
     const ratios = this.#ratios(row, `meshd ${engine}`, 'HAProxy')
     const atMost = row.maxRatio[engine]
-    const costs = [...byProxy].map(([name, samples]) => `${name} ${formatCosts(samples)}`)
+    const costs = [...byProxy]
+      .filter(([name]) => name === `meshd ${engine}` || !name.startsWith('meshd'))
+      .map(([name, samples]) => `${name} ${formatCosts(samples)}`)
     return {
       name: `${row.name}, ${engine}`,
       value: quantile(ratios, 0.5),
@@ -160,25 +169,19 @@ class SampleTable {
   epollResult(row: Row): Result {
     const ratios = this.#ratios(row, 'meshd epoll', 'meshd io_uring')
     return {
-      name: `${row.name}, epoll`,
+      name: `${row.name}, both engines`,
       value: quantile(ratios, 0.5),
-      unit: 'of the cost on io_uring',
+      unit: 'on epoll, of the cost on io_uring',
       spread: formatSpread(ratios),
       ...(row.maxEpollRatio !== undefined && { target: { atMost: row.maxEpollRatio } }),
     }
   }
 
-  failures(): Result[] {
-    const all = [...this.#samples.values()]
-    const names = new Set(all.flatMap((byProxy) => [...byProxy.keys()]))
-    return [...names].map((name) => ({
-      name: `failed by ${name}`,
-      value: all
-        .flatMap((byProxy) => byProxy.get(name) ?? [])
-        .reduce((sum, { failed }) => sum + failed, 0),
-      unit: 'requests',
-      ...(name.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
-    }))
+  failures(): Result {
+    const all = [...this.#samples.values()].flatMap((byProxy) => [...byProxy])
+    return failuresOf(
+      all.flatMap(([name, samples]) => samples.map(({ failed }) => [name, failed] as const)),
+    )
   }
 
   #ratios(row: Row, ours: string, theirs: string): number[] {
@@ -190,10 +193,9 @@ class SampleTable {
 
 function formatCosts(samples: readonly Sample[]): string {
   const costs = samples.map(({ cost }) => cost)
-  const [low, mid, high] = [0, 0.5, 1].map((fraction) => formatNumber(quantile(costs, fraction)))
   const speed = quantile(
     samples.map(({ perSecond }) => perSecond),
     0.5,
   )
-  return `${low} … ${mid} … ${high} (${formatNumber(speed)}/s)`
+  return `${formatNumber(quantile(costs, 0.5))} (${formatNumber(speed)}/s)`
 }

@@ -1,6 +1,5 @@
-// What a call between services costs on an open and on an isolated network, against an open network of the
-// previous release. Each of the three has a cluster of real daemons and engines, and they take turns
-// within each round.
+// What a call between services costs on an isolated network, against an open network. Each of the two has
+// a cluster of real daemons and engines, and they take turns within each round.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -15,11 +14,6 @@ import { exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
 import { dockerOn, ok } from '#test/support/meshctl.ts'
 import { Lan, type LanHost } from '#test/support/namespaces.ts'
 import { useCubic } from '#test/support/overlay/overlay-lan.ts'
-import {
-  buildPreviousRelease,
-  previousCommit,
-  previousRelease,
-} from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { Sandbox } from './ingress/sandbox.ts'
 import { runWrk } from './ingress/wrk.ts'
@@ -32,8 +26,8 @@ type IsolationOptions = Omit<OverlayBenchOptions, 'engines'>
 
 const block = '198.18.92'
 const timeoutMs = 90_000
-const variants = ['previous', 'open', 'isolated'] as const
-const maxRatios = { open: 1.1, isolated: 1.2 }
+const variants = ['open', 'isolated'] as const
+const maxRatio = 1.2
 const placements = ['between nodes', 'on one node'] as const
 const curlExitCodes = { answered: 0, refused: 7 }
 
@@ -74,26 +68,23 @@ const workloads: readonly Workload[] = [
   },
 ]
 
-/** Reports the CPU time for requests and for bulk data as ratios to the previous release. */
+/** Reports the CPU time for requests and for bulk data as ratios to the open network. */
 export async function* measureIsolation(options: IsolationOptions): AsyncIterable<Result> {
   await using sandbox = new Sandbox()
   await using scope = new AsyncDisposableStack()
-  printProgress('building the releases')
+  printProgress('building the release')
   const release = join(sandbox.folder, 'release')
   await buildRelease({ directory: release })
-  await buildPreviousRelease()
 
   printProgress('starting the clusters')
-  const starts = variants.map((variant) =>
-    startCluster(variant, variant === 'previous' ? previousRelease : release, scope),
-  )
+  const starts = variants.map((variant) => startCluster(variant, release, scope))
   await Promise.allSettled(starts)
   const clusters = await Promise.all(starts)
 
   for (const placement of placements) {
     for (const workload of workloads) {
       printProgress(`${workload.name} ${placement}`)
-      yield* await compare(clusters, workload, placement, options)
+      yield await compare(clusters, workload, placement, options)
     }
   }
 }
@@ -103,7 +94,7 @@ async function compare(
   workload: Workload,
   placement: Placement,
   { rounds, seconds, warmSeconds }: IsolationOptions,
-): Promise<Result[]> {
+): Promise<Result> {
   const costOf = async (cluster: CallCluster, duration: number): Promise<number> => {
     const before = totalSeconds(cluster)
     const work = await workload.run(cluster.clients[placement], cluster, duration)
@@ -114,7 +105,7 @@ async function compare(
     for (const cluster of clusters) await costOf(cluster, warmSeconds)
   }
 
-  const costs: Record<Variant, number[]> = { previous: [], open: [], isolated: [] }
+  const costs: Record<Variant, number[]> = { open: [], isolated: [] }
   for (let round = 0; round < rounds; round++) {
     printRound(round + 1, rounds)
     const first = round % clusters.length
@@ -126,17 +117,15 @@ async function compare(
     assert.ok(await admitsRightCallers(cluster), `${cluster.variant}: the rules no longer hold`)
   }
 
-  return (['open', 'isolated'] as const).map((variant) => {
-    const ratios = ratiosOf(costs[variant], costs.previous)
-    const medians = [costs[variant], costs.previous].map((it) => formatNumber(quantile(it, 0.5)))
-    return {
-      name: `${workload.name} ${placement}, ${variant}`,
-      value: quantile(ratios, 0.5),
-      unit: `of ${previousCommit}`,
-      target: { atMost: maxRatios[variant] },
-      spread: `${medians.join(' against ')} ${workload.unit}; ${formatSpread(ratios)}`,
-    }
-  })
+  const ratios = ratiosOf(costs.isolated, costs.open)
+  const medians = [costs.isolated, costs.open].map((it) => formatNumber(quantile(it, 0.5)))
+  return {
+    name: `${workload.name} ${placement}, isolated`,
+    value: quantile(ratios, 0.5),
+    unit: '× an open network',
+    target: { atMost: maxRatio },
+    spread: `${medians.join(' against ')} ${workload.unit}; ${formatSpread(ratios)}`,
+  }
 }
 
 const totalSeconds = ({ pids }: CallCluster): number =>
@@ -191,7 +180,6 @@ async function startCluster(
   })
   await daemons.startNode('worker', { prefix: far.host.prefix, dockerSocket: far.socket })
 
-  // This checkout's `meshctl` may not work with the previous release.
   const docker = dockerOn(manager)
   await docker('network', 'create', '--driver', 'overlay', 'shared')
   const [server, local, remote, stranger] = await Promise.all([

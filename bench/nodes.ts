@@ -6,11 +6,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { sleep } from '#test/support/daemon.ts'
 import { ManyNodes, measureNodes, type NodeCost } from '#test/support/load/many-nodes.ts'
-import {
-  buildPreviousRelease,
-  previousCommit,
-  previousDaemon,
-} from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, type Result } from './result.ts'
 import { printProgress } from './run-benchmarks.ts'
@@ -22,28 +17,22 @@ interface NodesOptions {
   readonly warmSeconds: number
 }
 
-const sizes = { small: 6, compared: 16, large: 40 }
+const sizes = { small: 6, large: 40 }
 const quiet = { maxCores: 1, seconds: 10 }
 const overload = { cores: 0.2, seconds: 60 }
 
 const figures = {
   CPU: ({ cores }: NodeCost) => [cores * 100, '% of a core'] as const,
-  'anonymous memory': ({ anonymousBytes }: NodeCost) => [anonymousBytes / 2 ** 20, 'MiB'] as const,
   packets: ({ packetsPerSecond }: NodeCost) => [packetsPerSecond, 'a second'] as const,
 }
 
 export async function* measureManyNodes(options: NodesOptions): AsyncGenerator<Result> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-nodes-'))
-  printProgress('building both releases')
+  printProgress('building the release')
   await buildRelease({ directory: folder.path })
-  await buildPreviousRelease()
   const program = join(folder.path, 'bin/meshd')
 
-  const [previous] = await measureSizes(previousDaemon, options)
-  const [compared, small] = await measureSizes(program, options)
-  const among = `a quiet worker among ${sizes.compared}`
-  yield ratio(among, 'CPU', [compared, previous], `of ${previousCommit}`, 1)
-  yield ratio(among, 'anonymous memory', [compared, previous], `of ${previousCommit}`, 1)
+  const small = await measureSmallCluster(program, options)
 
   await using nodes = new ManyNodes(sizes.large, program)
   printProgress(`${sizes.large} nodes join`)
@@ -73,14 +62,11 @@ export async function* measureManyNodes(options: NodesOptions): AsyncGenerator<R
   yield await measureRecovery(nodes, `${overload.seconds} s on ${overload.cores} cores`)
 }
 
-/** Returns the cost of a worker in the compared cluster, and in the small one from which it has grown. */
-async function measureSizes(program: string, options: NodesOptions): Promise<[NodeCost, NodeCost]> {
-  await using nodes = new ManyNodes(sizes.compared, program)
-  printProgress(`${sizes.small} and ${sizes.compared} nodes of ${program}`)
+async function measureSmallCluster(program: string, options: NodesOptions): Promise<NodeCost> {
+  await using nodes = new ManyNodes(sizes.small, program)
+  printProgress(`${sizes.small} nodes join`)
   await nodes.growTo(sizes.small)
-  const small = await measureQuietWorkers(nodes, options)
-  await nodes.growTo(sizes.compared)
-  return [await measureQuietWorkers(nodes, options), small]
+  return await measureQuietWorkers(nodes, options)
 }
 
 async function measureQuietWorkers(nodes: ManyNodes, options: NodesOptions): Promise<NodeCost> {

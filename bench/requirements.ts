@@ -9,9 +9,6 @@ import { previousCommit } from '#test/support/package/previous-release.ts'
 import type { BenchOptions } from './arguments.ts'
 import { pathOf, peerPrograms, type PeerName } from './ingress/programs.ts'
 
-/** The last commit before the footprint and the cost of scheduling were reduced. */
-export const baselineCommit = '5d562d3'
-
 /** The outside programs, and their Debian packages. */
 const packages = {
   busybox: 'busybox-static',
@@ -64,14 +61,15 @@ const namespaces = ['root', 'ip', 'nsenter', 'tcpdump', 'nft'] as const
 const engines = [...namespaces, 'dockerd', 'docker', 'iptables', 'conntrack', 'busybox'] as const
 const registry = ['docker-registry', 'curl'] as const
 const slowLinks = [...namespaces, 'tc', 'vde_switch', 'wirefilter'] as const
+const backups = ['restic', 'rclone', 'rsync'] as const
 const history = ['git', 'the git history'] as const
 
 /** What a benchmark needs with any peers. `io_uring` counts only if `--engines` has it. */
 const needs = {
-  idle: [...engines, ...history],
-  sites: [...engines, ...history, 'micromamba'],
-  footprint: history,
-  nodes: [...namespaces, ...history, 'busybox', 'curl'],
+  idle: engines,
+  'idle-previous': [...engines, ...history],
+  sites: [...engines, 'micromamba'],
+  nodes: [...namespaces, 'busybox', 'curl'],
   failover: [],
   'lost-node': [],
   'silent-node': [],
@@ -81,15 +79,15 @@ const needs = {
   traffic: ['io_uring', 'nginx', 'h2load', 'micromamba', 'haproxy'],
   crowdsec: ['io_uring', 'nginx', 'h2load'],
   'ingress-footprint': ['io_uring', ...history, 'nginx', 'h2load'],
-  tap: [...history, 'nginx', 'wrk', 'curl'],
+  tap: ['nginx', 'wrk', 'curl'],
   'idle-connections': ['io_uring', 'nginx'],
   overlay: ['io_uring', ...namespaces, 'nginx', 'wrk', 'iperf3', 'curl'],
-  isolation: [...engines, ...history, 'nginx', 'wrk', 'iperf3', 'curl'],
+  isolation: [...engines, 'nginx', 'wrk', 'iperf3', 'curl'],
   'internal-http': ['io_uring', ...namespaces, 'nginx', 'wrk', 'haproxy', 'curl'],
   link: ['io_uring', ...slowLinks],
   detour: ['io_uring', ...slowLinks, 'nginx', 'wrk'],
   scale: engines,
-  'scale-scheduling': history,
+  'scale-scheduling': [],
   'scale-change': [],
   stack: engines,
   release: engines,
@@ -99,14 +97,14 @@ const needs = {
   push: [...engines, ...registry, ...history],
   'push-large': [...engines, ...registry, ...history],
   'push-first': [...engines, ...registry, ...history],
-  'stack-cost': [...engines, 'rsync', 'micromamba'],
+  'stack-cost': [...engines, ...backups, 'micromamba'],
+  recover: [...engines, ...backups, 'curl'],
   'restore-point': [...engines, ...registry, 'rsync'],
   pause: [...engines, ...registry, 'initdb', 'pgbench', 'rsync'],
   volume: [...engines, ...registry, 'tc', 'initdb', 'pgbench', 'rsync'],
   backup: [...engines, 'restic', 'rclone', 'openssl', 'micromamba'],
-  'backup-cost': [...engines, 'restic', 'rclone', 'rsync'],
-  standby: [...engines, 'initdb', 'restic', 'rclone', 'rsync'],
-  commands: [...engines, ...history, 'restic', 'rclone', 'rsync'],
+  standby: [...engines, ...backups, 'initdb'],
+  commands: [...engines, ...backups],
   flood: ['gunicorn'],
   wake: engines,
 } as const satisfies Record<string, readonly Requirement[]>
@@ -127,7 +125,7 @@ const portBenchmarks: readonly BenchName[] = ['ingress', 'idle-connections']
 function requirementsOf(name: BenchName, options: BenchOptions): Requirement[] {
   const ofPeers = name === 'edge' ? edgePeers : portBenchmarks.includes(name) ? portPeers : {}
   return [...needs[name], ...options.peers.flatMap((peer) => ofPeers[peer] ?? [])].filter(
-    (need) => need !== 'io_uring' || options.engines.includes(need),
+    (need) => need !== 'io_uring' || (options.engines?.includes(need) ?? true),
   )
 }
 
@@ -158,7 +156,7 @@ const hasCommit = (commit: string): boolean =>
 function isMet(need: Requirement): boolean {
   if (need === 'root') return process.getuid?.() === 0
   if (need === 'io_uring') return !chooseEngine(need).isFallback
-  if (need === 'the git history') return [baselineCommit, previousCommit].every(hasCommit)
+  if (need === 'the git history') return hasCommit(previousCommit)
   if (need === 'haproxy') return existsSync(peerPrograms.haproxy)
   if (need === 'a current nginx') return existsSync(peerPrograms.nginx)
   if (need === 'initdb') return globSync('/usr/lib/postgresql/*/bin/initdb').length > 0

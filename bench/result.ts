@@ -18,11 +18,26 @@ export function formatResult(result: Result): string {
   const { name, value, unit, target, spread } = result
   const parts = [`${name}: ${formatNumber(value)} ${unit}`]
   if (target !== undefined) {
-    const limit = 'atMost' in target ? `≤ ${target.atMost}` : `≥ ${target.atLeast}`
-    parts.push(`target ${limit}: ${isMissed(result) ? 'MISSED' : 'met'}`)
+    parts.push(`target ${formatTarget(target)}: ${isMissed(result) ? 'MISSED' : 'met'}`)
   }
   if (spread !== undefined) parts.push(spread)
   return parts.join('; ')
+}
+
+export const formatTarget = (target: NonNullable<Result['target']>): string =>
+  'atMost' in target ? `≤ ${target.atMost}` : `≥ ${target.atLeast}`
+
+/** Adds up the failed requests of meshd's proxies, and names each proxy that had any. */
+export function failuresOf(counts: readonly (readonly [proxy: string, failed: number])[]): Result {
+  const failures = counts.filter(([, failed]) => failed !== 0)
+  const ours = failures.filter(([proxy]) => proxy.startsWith('meshd'))
+  return {
+    name: 'failed by meshd',
+    value: ours.reduce((sum, [, failed]) => sum + failed, 0),
+    unit: 'requests',
+    target: { atMost: 0 },
+    ...(failures.length > 0 && { spread: failures.map((each) => each.join(' ')).join(', ') }),
+  }
 }
 
 /** Returns the smallest sample that at least `fraction` of the samples do not exceed. */

@@ -1,20 +1,14 @@
 // What `meshctl tap` adds to the CPU time of an HTTPS request, in the ingress and the daemon together.
-// A node of this checkout and a node of an earlier build take turns within each round.
+// Loads with and without a tap take turns on one node within each round.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
-import { basename, join, resolve } from 'node:path'
-import { productRoot } from '#platform/runtime/paths.ts'
+import { join } from 'node:path'
 import { DaemonCluster, runProgram, sleep, type Daemon } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { succeeded } from '#test/support/meshctl.ts'
-import {
-  buildPreviousRelease,
-  previousCommit,
-  previousRelease,
-} from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { readBackendCounters, startBackend } from './ingress/nginx.ts'
 import { Sandbox } from './ingress/sandbox.ts'
@@ -23,16 +17,13 @@ import { threadsSeconds, type OverlayBenchOptions } from './overlay.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
 import { printProgress, printRound } from './run-benchmarks.ts'
 
-type TapBenchOptions = Omit<OverlayBenchOptions, 'engines'> & { readonly against?: string }
+type TapBenchOptions = Omit<OverlayBenchOptions, 'engines'>
 
 const variants = [
-  { name: 'no tap', query: null, atMost: 1.03 },
   { name: 'a tap that matches few', query: 'client=127.0.0.0/8&path=/echo', atMost: 1.1 },
   { name: 'a tap that matches all', query: '', atMost: 1.3 },
 ] as const
 
-/** Two processes of one build differ by a few percent, so new nodes start after this many rounds. */
-const roundsPerStart = 4
 /** The start and the end of each run do not count, because the connections open and close then. */
 const marginMs = 200
 const httpsPort = 18443
@@ -41,36 +32,26 @@ const thisHost = { prefix: [] }
 const urlOf = ({ address }: Daemon, path = '/small?page=2&sort=newest'): string =>
   `https://${address}:${httpsPort}${path}`
 
-/** Reports the CPU time of a request as a ratio to the checkout `against`, or to the previous release. */
+/** Reports the CPU time of a request with a tap as a ratio to that without one. */
 export async function measureTap(options: TapBenchOptions): Promise<Result[]> {
-  const { rounds, seconds, warmSeconds, against } = options
+  const { rounds, seconds, warmSeconds } = options
   await using sandbox = new Sandbox()
+  await using cluster = new DaemonCluster()
+  printProgress('building and starting the node')
   const backend = startBackend(sandbox)
-  const roots = against ? { ours: productRoot, theirs: resolve(against) } : await build(sandbox)
+  const release = join(sandbox.folder, 'release')
+  await buildRelease({ directory: release })
+  const node = await startEdge(cluster, release, backend, sandbox)
+
   const baseline = { query: null, costs: [] as number[] }
   const rows = variants.map((variant) => ({ ...variant, costs: [] as number[] }))
   const turns = [baseline, ...rows]
-
-  for (let first = 0; first < rounds; first += roundsPerStart) {
-    printProgress('starting the nodes')
-    await using ourCluster = new DaemonCluster()
-    await using theirCluster = new DaemonCluster()
-    const [ours, theirs] = await Promise.all([
-      startEdge(ourCluster, roots.ours, backend, sandbox),
-      startEdge(theirCluster, roots.theirs, backend, sandbox),
-    ])
-    // Each variant runs other code, which V8 must have compiled before it is measured.
-    for (const { query } of variants) {
-      await costWithTap(ours, query, backend, warmSeconds)
-      await costOf(theirs, backend, warmSeconds)
-    }
-
-    for (let round = first; round < Math.min(rounds, first + roundsPerStart); round++) {
-      printRound(round + 1, rounds)
-      for (const turn of round % 2 === 0 ? turns : turns.toReversed()) {
-        const node = turn === baseline ? theirs : ours
-        turn.costs.push(await costWithTap(node, turn.query, backend, seconds))
-      }
+  // Each turn runs other code, which V8 must have compiled before it is measured.
+  for (const { query } of turns) await costWithTap(node, query, backend, warmSeconds)
+  for (let round = 0; round < rounds; round++) {
+    printRound(round + 1, rounds)
+    for (const turn of round % 2 === 0 ? turns : turns.toReversed()) {
+      turn.costs.push(await costWithTap(node, turn.query, backend, seconds))
     }
   }
 
@@ -80,19 +61,11 @@ export async function measureTap(options: TapBenchOptions): Promise<Result[]> {
     return {
       name: `an HTTPS request with ${name}`,
       value: quantile(ratios, 0.5),
-      unit: `of ${against ? basename(roots.theirs) : previousCommit}`,
+      unit: '× that without a tap',
       target: { atMost },
       spread: `${medians.join(' against ')} µs of CPU per request; ${formatSpread(ratios)}`,
     }
   })
-}
-
-async function build(sandbox: Sandbox): Promise<{ ours: string; theirs: string }> {
-  printProgress('building the releases')
-  const ours = join(sandbox.folder, 'release')
-  await buildRelease({ directory: ours })
-  await buildPreviousRelease()
-  return { ours, theirs: previousRelease }
 }
 
 /** Starts a node of the build in `root`, with one HTTPS route to the backend. */

@@ -1,10 +1,10 @@
-// The machines of the commands benchmark, and the CPU time that a command line costs on them.
+// The machines of the benchmarks that run commands, and the CPU time that a command line costs on them.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { orNull } from '#mesh/base/mesh-error.ts'
-import { DaemonCluster, runProgram } from '#test/support/daemon.ts'
+import { DaemonCluster, runProgram, type Daemon } from '#test/support/daemon.ts'
 import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { cpuSeconds, exitedChildrenSeconds } from '#test/support/load/process-cost.ts'
@@ -13,6 +13,9 @@ import { formSwarm } from '../stack.ts'
 
 const block = '198.18.95'
 const timeoutMs = 1_800_000
+
+/** The flag for a backup target whose schedule starts no run during a benchmark. */
+export const neverScheduled = `--schedule '0 0 29 2 *'`
 
 /** The CPU time of one run of a command line. */
 export interface Cost {
@@ -24,18 +27,23 @@ export interface Cost {
 export class MeasuredCluster {
   /** The first one is the manager. */
   readonly engines: readonly [SwarmEngine, ...SwarmEngine[]]
-  /** The processes of meshd's daemons. A peer has none. */
-  readonly daemonPids: readonly number[]
+  /** The folder of the engines and of the client's files. */
+  readonly dir: string
+  /** The daemons of meshd, in the order of their engines. A peer has none. */
+  readonly #daemons: readonly Daemon[]
   readonly #env: NodeJS.ProcessEnv
 
   private constructor(
+    dir: string,
     engines: MeasuredCluster['engines'],
     env: NodeJS.ProcessEnv,
-    daemonPids: readonly number[] = [],
+    daemons: readonly Daemon[] = [],
   ) {
+    this.dir = dir
     this.engines = engines
-    this.daemonPids = daemonPids
-    this.#env = env
+    this.#daemons = daemons
+    const MESH_HOST = daemons[0] && `unix://${daemons[0].socketPath}`
+    this.#env = { ...env, MESH_HOST, DOCKER_CONFIG: dir, volumes: engines[0].volumeDir('') }
   }
 
   /** Starts a manager, and by default one worker, from the folder `release`. */
@@ -56,11 +64,8 @@ export class MeasuredCluster {
       })
     }
 
-    const MESH_HOST = `unix://${cluster.daemons[0]?.socketPath}`
     const client = join(release, 'bin/meshctl')
-    const env = { client, MESH_HOST, XDG_RUNTIME_DIR: dir, DOCKER_CONFIG: dir }
-    const pids = cluster.daemons.map(({ pid }) => pid)
-    return new MeasuredCluster(engines, env, pids)
+    return new MeasuredCluster(dir, engines, { client, XDG_RUNTIME_DIR: dir }, cluster.daemons)
   }
 
   /** Starts a Swarm of one node. */
@@ -74,13 +79,30 @@ export class MeasuredCluster {
   static async ofEngine(dir: string, scope: AsyncDisposableStack): Promise<MeasuredCluster> {
     const engines = await startEngines(1, dir, scope)
     const DOCKER_HOST = `unix://${engines[0].socket}`
-    return new MeasuredCluster(engines, { client: 'docker', DOCKER_HOST, DOCKER_CONFIG: dir })
+    return new MeasuredCluster(dir, engines, { client: 'docker', DOCKER_HOST })
   }
 
-  /** Runs a shell script in the manager's network, and returns its output. `$client` is meshctl or docker. */
+  /** Adds variables to the environment of later scripts. */
+  setEnv(variables: NodeJS.ProcessEnv): void {
+    Object.assign(this.#env, variables)
+  }
+
+  /** Cuts the power of the manager of two nodes, and returns the worker as a cluster. */
+  async loseManager(): Promise<MeasuredCluster> {
+    const [manager, worker] = this.engines
+    assert.ok(worker)
+    await this.#daemons[0]?.killNode()
+    await manager.kill()
+    return new MeasuredCluster(this.dir, [worker], this.#env, this.#daemons.slice(1))
+  }
+
+  /**
+   * Runs a shell script in `dir` and in the manager's network, and returns its output. `$client` is meshctl
+   * or docker, and `$volumes` the folder with the manager's volumes.
+   */
   async run(script: string): Promise<string> {
-    const command = [...this.engines[0].host.prefix, 'bash', '-e', '-o', 'pipefail', '-c', script]
-    const [file = '', ...args] = command
+    const shell = ['env', `--chdir=${this.dir}`, 'bash', '-e', '-o', 'pipefail', '-c', script]
+    const [file = '', ...args] = [...this.engines[0].host.prefix, ...shell]
     const { code, stdout, stderr } = await runProgram(file, args, { env: this.#env, timeoutMs })
     assert.equal(code, 0, `${script}: ${stderr}`)
     return stdout.trim()
@@ -104,11 +126,6 @@ export class MeasuredCluster {
   async waitForBackups(): Promise<void> {
     const isIdle = `[[ ! $($client backup ls --format '{{.Next}}') =~ running|verifying|due ]]`
     await eventually(() => this.run(isIdle), timeoutMs, 1000)
-  }
-
-  /** The CPU time of the daemons, and of their programs that have exited. */
-  daemonsMs(): number {
-    return this.daemonPids.reduce((ms, pid) => ms + 1000 * secondsOf(pid), 0)
   }
 
   /** The CPU time of all processes in the machines' networks, and of their children that have exited. */

@@ -6,23 +6,17 @@ import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { sleep } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
-import {
-  buildPreviousRelease,
-  previousRelease,
-  previousVersion,
-} from '#test/support/package/previous-release.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
 import { printProgress } from '../run-benchmarks.ts'
-import { measureLargeStack } from './large-stack.ts'
-import { MeasuredCluster, type Cost } from './machines.ts'
+import { MeasuredCluster, neverScheduled, type Cost } from './machines.ts'
 
 /** The groups of rows, for `--rows`. */
-export const commandRows = ['short', 'doctor', 'stream', 'large', 'small', 'stack'] as const
+export const commandRows = ['short', 'stream', 'large', 'small'] as const
 
 interface CommandsOptions {
   readonly commandRows: readonly (typeof commandRows)[number][]
-  /** The rounds of the short commands, of `doctor` and of the stream. A volume has one. */
+  /** The rounds of the short commands and of the stream. A volume has one. */
   readonly rounds: number
   readonly services: number
   readonly megabytes: number
@@ -42,18 +36,11 @@ const smallFiles = 20_000
 const settleMs = 8000
 
 export async function* measureCommands(options: CommandsOptions): AsyncIterable<Result> {
+  if (options.commandRows.length === 0) return
   using folder = mkdtempDisposableSync(join(tmpdir(), 'meshd-commands-'))
   const dir = folder.path
   printProgress('building and starting the nodes')
   await buildRelease({ directory: join(dir, 'release') })
-
-  yield* compareWithPeers(options, dir)
-  if (options.commandRows.includes('stack')) yield* measureLargeStack(dir, options.services)
-}
-
-async function* compareWithPeers(options: CommandsOptions, dir: string): AsyncIterable<Result> {
-  const rows = options.commandRows.filter((row) => row !== 'stack')
-  if (rows.length === 0) return
 
   await using scope = new AsyncDisposableStack()
   const ours = await MeasuredCluster.ofMeshd(join(dir, 'release'), join(dir, 'ours'), scope)
@@ -64,12 +51,11 @@ async function* compareWithPeers(options: CommandsOptions, dir: string): AsyncIt
 
   const groups = {
     short: () => measureShort(setup),
-    doctor: () => measureDoctor(setup),
     stream: () => measureStream(setup),
     large: () => measureVolume(setup, 'large'),
     small: () => measureVolume(setup, 'small'),
   }
-  for (const row of rows) yield* groups[row]()
+  for (const row of options.commandRows) yield* groups[row]()
 }
 
 /** Writes a stack whose first two services have a task, and returns its path. */
@@ -176,28 +162,6 @@ async function* measureShort({ ours, swarm, dir, rounds }: Setup): AsyncIterable
   }
 }
 
-async function* measureDoctor(setup: Setup): AsyncIterable<Result> {
-  await using scope = new AsyncDisposableStack()
-  await buildPreviousRelease()
-  const previous = await MeasuredCluster.ofMeshd(
-    previousRelease,
-    join(setup.dir, 'previous'),
-    scope,
-  )
-  await deploy(previous, setup)
-  await sleep(settleMs)
-
-  // The exit code 8 says that it has found an error, which takes the same work.
-  const doctor = '$client doctor || [ $? = 8 ]'
-  for (const side of [setup.ours, previous]) await side.run(doctor)
-  const ours = () => setup.ours.measure(doctor, 2)
-  const theirs = () => previous.measure(doctor, 2)
-  yield await compare(
-    { name: 'doctor', peer: previousVersion, atMost: 0.5, ours, theirs },
-    setup.rounds,
-  )
-}
-
 async function* measureStream({ ours, swarm, megabytes, rounds }: Setup): AsyncIterable<Result> {
   await createService(ours, 'pipe', '--constraint node.hostname==n2 busybox sleep 1d')
   await createService(swarm, 'pipe', 'busybox sleep 1d')
@@ -229,7 +193,7 @@ async function* measureVolume(setup: Setup, kind: 'large' | 'small'): AsyncItera
     `--constraint node.labels.${kind}==yes --mount src=${kind},dst=/data ${task}`,
   )
   await ours.run(`$client node update --label-add ${kind}=yes n1
-    $client backup target ls | grep store || $client backup target add store node:n1 --schedule '0 0 29 2 *'
+    $client backup target ls | grep store || $client backup target add store node:n1 ${neverScheduled}
     ${restic} init`)
   await eventually(() => ours.run(`$client backup run ${kind} && $client backup verify ${kind}`))
 

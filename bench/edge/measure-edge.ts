@@ -6,7 +6,14 @@ import { startBackend } from '../ingress/nginx.ts'
 import type { ProxyChoice } from '../ingress/proxy-set.ts'
 import { printSettings, type ProxyUnderTest } from '../ingress/proxy-under-test.ts'
 import { Sandbox } from '../ingress/sandbox.ts'
-import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
+import {
+  failuresOf,
+  formatNumber,
+  formatSpread,
+  quantile,
+  ratiosOf,
+  type Result,
+} from '../result.ts'
 import { isServing, type EdgeSample } from './edge-load.ts'
 import {
   domain,
@@ -65,7 +72,7 @@ export async function* measureEdge(options: EdgeBenchOptions): AsyncIterable<Res
     }
     yield* ofRow.map((each) => samples.ratio(each))
   }
-  yield* samples.failures()
+  yield samples.failures()
 }
 
 const proxiesOf = (comparisons: readonly Comparison[]): ProxyUnderTest[] => [
@@ -89,7 +96,7 @@ async function warmUp(
   }
 }
 
-/** Starts the proxies that the chosen rows need. Against the peers, only the default engine has limits. */
+/** Starts the proxies that the chosen rows need. If both engines run, only io_uring is compared with the peers. Only it has limits there. */
 async function startComparisons(
   setup: EdgeSetup,
   { edgeRows, engines, peers }: EdgeBenchOptions,
@@ -108,34 +115,27 @@ async function startComparisons(
     others.set('HAProxy', await served(startHaproxyEdge(setup)))
   }
   const comparisons: Comparison[] = []
-  const loggingPeers = new Map<EdgeRow, Promise<ProxyUnderTest>>()
   const meshdByEngine = new Map<Engine, ProxyUnderTest>()
-  for (const engine of engines) {
-    const meshd = await startMeshd(engine, fewRoutes)
-    meshdByEngine.set(engine, meshd)
-    const haproxy = others.get('HAProxy')
-    if (haproxy !== undefined) await verifyEqualWork(meshd, haproxy)
-    const add = (comparison: Comparison): number =>
-      comparisons.push(engine === 'io_uring' ? comparison : { ...comparison, atMost: undefined })
-    for (const row of edgeRows) {
-      if (row.growth !== undefined) {
-        const ours = await startMeshd(engine, row.growth.routes)
-        add({ row, ours, theirs: meshd, atMost: row.growth.maxGrowth })
-        continue
-      }
-      if (row.accessLog !== undefined) {
-        const logging = { ...setup, accessLog: row.accessLog }
-        const theirs = await loggingPeers.getOrInsertComputed(row, () =>
-          served(startTraefik(logging)),
-        )
-        add({
-          row,
-          ours: await startMeshd(engine, fewRoutes, logging),
-          theirs,
-          atMost: row.maxRatio.Traefik,
-        })
-        continue
-      }
+  for (const engine of engines) meshdByEngine.set(engine, await startMeshd(engine, fewRoutes))
+  const haproxy = others.get('HAProxy')
+  if (haproxy !== undefined) {
+    for (const each of meshdByEngine.values()) await verifyEqualWork(each, haproxy)
+  }
+
+  const engine = engines.includes('io_uring') ? 'io_uring' : 'epoll'
+  const meshd = meshdByEngine.get(engine) as ProxyUnderTest
+  const add = (comparison: Comparison): number =>
+    comparisons.push(engine === 'io_uring' ? comparison : { ...comparison, atMost: undefined })
+  for (const row of edgeRows) {
+    if (row.growth !== undefined) {
+      const ours = await startMeshd(engine, row.growth.routes)
+      add({ row, ours, theirs: meshd, atMost: row.growth.maxGrowth })
+    } else if (row.accessLog !== undefined) {
+      const logging = { ...setup, accessLog: row.accessLog }
+      const theirs = await served(startTraefik(logging))
+      const ours = await startMeshd(engine, fewRoutes, logging)
+      add({ row, ours, theirs, atMost: row.maxRatio.Traefik })
+    } else {
       for (const [name, theirs] of others) {
         add({ row, ours: meshd, theirs, atMost: row.maxRatio[name] })
       }
@@ -194,15 +194,11 @@ class EdgeSamples {
     }
   }
 
-  failures(): Result[] {
-    return [...Map.groupBy(this.#samples, ({ proxy }) => proxy.name)].map(([name, samples]) => ({
-      name: `failed by ${name}`,
-      value: samples.reduce(
-        (sum, { failed }) => sum + failed,
-        samples[0]?.proxy.lostLines?.() ?? 0,
-      ),
-      unit: 'requests',
-      ...(name.startsWith('meshd') ? { target: { atMost: 0 } } : {}),
-    }))
+  failures(): Result {
+    const lostLines = [...new Set(this.#samples.map(({ proxy }) => proxy))].map(
+      (proxy) => [proxy.name, proxy.lostLines?.() ?? 0] as const,
+    )
+    const failed = this.#samples.map(({ proxy, failed }) => [proxy.name, failed] as const)
+    return failuresOf([...failed, ...lostLines])
   }
 }

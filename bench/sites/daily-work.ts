@@ -4,7 +4,6 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { DoctorReport } from '#model/diagnosis/report.ts'
-import type { DocumentDelta } from '#model/responses/document-delta.ts'
 import { sleep } from '#test/support/daemon.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { runClient, timeoutMs, type SiteNode } from './site-nodes.ts'
@@ -19,27 +18,16 @@ const visitIntervalMs = 500
 /** The wait for the daemon's check of the host, which follows a change of containers by 4 s. */
 const hostCheckDelayMs = 4500
 
-/** What the first page of the dashboard polls, with the intervals in milliseconds. */
-const dashboardPolls = {
-  '/mesh/stats?stale=1': 2000,
-  '/mesh/routes?stale=1': 5000,
-  '/mesh/edge?stale=1': 15_000,
-  '/mesh/calls?stale=1': 30_000,
-}
-
 const until = (attempt: () => Promise<void>): Promise<void> =>
   eventually(attempt, timeoutMs, visitIntervalMs)
 
-/** Grows a node from one even number of sites to another, and then visits every site once. */
-export async function grow(node: SiteNode, fromSites: number, toSites: number): Promise<void> {
-  const stacks = Array.from({ length: toSites / 2 }, (_, at) => `s${at}`)
-  const added = stacks.slice(fromSites / 2)
+/** Gives a new node an even number of sites, and then visits every site once. */
+export async function grow(node: SiteNode, sites: number): Promise<void> {
+  const stacks = Array.from({ length: sites / 2 }, (_, at) => `s${at}`)
 
   // Stacks are added much more quickly while the edge is disabled.
-  if (node.side !== 'swarm' && fromSites > 0) await runClient(node, 'edge', 'disable')
-  await inParallel(added, (name) => addStack(node, name))
-  if (fromSites === 0) await node.addCertificates([webHost, apiHost])
-  await node.addCertificates(added.flatMap(hostsOf))
+  await inParallel(stacks, (name) => addStack(node, name))
+  await node.addCertificates([webHost, apiHost, ...stacks.flatMap(hostsOf)])
   if (node.side !== 'swarm') await runClient(node, 'edge', 'enable')
 
   await inParallel(stacks, async (name) => {
@@ -143,36 +131,12 @@ export const commands: Readonly<Record<string, (node: SiteNode) => Promise<void>
 const updateWeb = (node: SiteNode, ...flags: string[]): Promise<string> =>
   runClient(node, 'service', 'update', '--no-resolve-image', ...flags, 'new_web')
 
-/** Sends two visitors a second to the running sites. */
-export function trickle(node: SiteNode, windowMs: number): Promise<void> {
+/** Sends two visitors a second to the running sites. The rate is fixed, so a slow node gets as many as a fast node. */
+export async function trickle(node: SiteNode, windowMs: number): Promise<void> {
   const [web, api] = hostsOf(runningStack)
-  return repeat(visitIntervalMs, windowMs, (turn) =>
-    node.visitors.visit(turn % 2 === 0 ? web : api),
-  )
-}
-
-/** Sends the visitors of `trickle` and the polls of an open dashboard. */
-export async function watchDashboard(node: SiteNode, windowMs: number): Promise<void> {
-  const polls = Object.entries(dashboardPolls).map(([path, intervalMs]) => {
-    // An endpoint or a release that sends no deltas ignores `since`.
-    let since = 'none'
-    return repeat(intervalMs, windowMs, async () => {
-      const text = await node.api.call('GET', `${path}&since=${since}`)
-      since = (JSON.parse(text) as Partial<DocumentDelta>).Token ?? since
-    })
+  const visits = Array.from({ length: Math.ceil(windowMs / visitIntervalMs) }, async (_, turn) => {
+    await sleep(turn * visitIntervalMs)
+    await node.visitors.visit(turn % 2 === 0 ? web : api)
   })
-  await Promise.all([trickle(node, windowMs), ...polls])
-}
-
-/** Starts `work` at a fixed rate, so that a slow node gets as much work as a fast node. */
-async function repeat(
-  intervalMs: number,
-  windowMs: number,
-  work: (turn: number) => Promise<unknown>,
-): Promise<void> {
-  const turns = Array.from({ length: Math.ceil(windowMs / intervalMs) }, async (_, turn) => {
-    await sleep(turn * intervalMs)
-    await work(turn)
-  })
-  await Promise.all([sleep(windowMs), ...turns])
+  await Promise.all([sleep(windowMs), ...visits])
 }

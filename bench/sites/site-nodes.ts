@@ -12,7 +12,6 @@ import { SwarmEngine } from '#test/support/docker/swarm-engines.ts'
 import { eventually } from '#test/support/eventually.ts'
 import { NamespaceSockets } from '#test/support/namespace-sockets.ts'
 import { Lan } from '#test/support/namespaces.ts'
-import { previousRelease } from '#test/support/package/previous-release.ts'
 import { formSwarm } from '../stack.ts'
 import { NodeMeter, StallProbe } from './node-meter.ts'
 import { loginSpec, type SiteSide } from './stacks.ts'
@@ -70,7 +69,7 @@ export async function startMeshNode(
   })
   assert.ok(stalls.longestMs() > 0, 'the stall probe has not seen the start of the daemon')
 
-  const side = release === previousRelease ? 'previous' : 'ours'
+  const side = 'ours'
   const api = new SwarmApi(daemon.socketPath)
   const node: SiteNode = {
     ...machine,

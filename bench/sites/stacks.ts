@@ -7,8 +7,8 @@ import type { ServiceSpec } from '#model/docker.ts'
 
 type StackLabels = Readonly<Record<string, string>>
 
-/** The compared nodes: this checkout, the previous release, and a Swarm with Traefik. */
-export type SiteSide = 'ours' | 'previous' | 'swarm'
+/** The compared nodes: this checkout, and a Swarm with Traefik. */
+export type SiteSide = 'ours' | 'swarm'
 
 /** A stack, and the orchestrator that gets it. */
 export interface SiteStack {

@@ -1,4 +1,4 @@
-// The results of the traffic benchmark: as lines of a run, and as the chart that is made from those lines.
+// The results of the traffic benchmark: as ratios to a peer, and as a chart.
 import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from '../result.ts'
 import type { TrafficRow } from './traffic-rows.ts'
 import type { TrafficSample } from './workloads.ts'
@@ -19,13 +19,13 @@ export function compareRounds(
 
 /** Compares the rounds of meshd with those of the row's peer. A row with compression also compares sizes. */
 export function resultsOf(
-  { id, peer, maxRatio, maxValue = Infinity, maxSizeRatio, workload }: TrafficRow,
+  { id, name, peer, maxRatio, maxValue = Infinity, maxSizeRatio, workload }: TrafficRow,
   ours: readonly TrafficSample[],
   theirs: readonly TrafficSample[],
 ): Result[] {
   if (peer === 'none') {
     const value = Math.max(...ours.map((sample) => sample.value))
-    return [{ name: id, value, unit: workload.unit, target: { atMost: maxValue } }]
+    return [{ name: `${id}: ${name}`, value, unit: workload.unit, target: { atMost: maxValue } }]
   }
 
   const compare = (field: keyof TrafficSample, fieldUnit: string): Omit<Result, 'name'> => {
@@ -35,7 +35,7 @@ export function resultsOf(
   }
 
   const cost = {
-    name: id,
+    name: `${id}: ${name}`,
     ...compare('value', workload.unit),
     ...(maxRatio !== undefined && { target: { atMost: maxRatio } }),
   }
@@ -46,50 +46,23 @@ export function resultsOf(
   ]
 }
 
-interface PrintedResult {
-  readonly ratio: string
-  /** The ratio as Markdown, which is bold if it misses its target. */
-  readonly cell: string
-  readonly medians: string
-}
+/** Returns a chart in Markdown of the costs that are compared with Traefik's, with the best row first. */
+export function formatChart(results: readonly Result[]): string {
+  const bars = results
+    .filter(({ name, unit }) => unit === unitOf() && !name.endsWith(', size'))
+    .toSorted((a, b) => a.value - b.value)
+  if (bars.length === 0) return ''
 
-function findResult(output: string, name: string): PrintedResult {
-  const line = new RegExp(`^ *${name}: ([\\d.]+) ${unitOf()}; (?:.*: (met|MISSED);)?.*; (.+)$`, 'm')
-  const [, ratio, verdict, medians = ''] = line.exec(output) ?? []
-  if (ratio === undefined) throw new Error(`the run has no result for ${name}; run all rows`)
-  return { ratio, cell: verdict === 'MISSED' ? `**${ratio}**` : ratio, medians }
-}
-
-/**
- * Turns the output of a run into a chart and a table in Markdown, with the best row first. They have
- * the rows that compare with Traefik.
- *
- * @throws Error if the output lacks a row, so that a lost row cannot be left out.
- */
-export function formatChart(rows: readonly TrafficRow[], output: string): string {
-  const results = rows
-    .filter(({ peer }) => peer === undefined)
-    .map((row) => ({ ...row, ...findResult(output, row.id) }))
-    .toSorted((a, b) => Number(a.ratio) - Number(b.ratio))
-  const axisEnd = Math.max(1.5, ...results.map(({ ratio }) => Math.ceil(Number(ratio) * 2) / 2))
-
-  const tableRows = results.map(({ id, name, cell, maxRatio, maxSizeRatio, medians }) => {
-    const size = maxSizeRatio === undefined ? '' : findResult(output, `${id}, size`).cell
-    return `| \`${id}\` | ${name} | ${cell} | ${maxRatio ?? ''} | ${medians} | ${size} |`
-  })
+  const axisEnd = Math.max(1.5, ...bars.map(({ value }) => Math.ceil(value * 2) / 2))
   return [
     '```mermaid',
     '%%{init: {"xyChart": {"height": 700}}}%%',
     'xychart-beta horizontal',
     '    title "Cost, with Traefik as 1"',
-    `    x-axis [${results.map(({ id }) => `"${id}"`).join(', ')}]`,
+    `    x-axis [${bars.map(({ name }) => `"${name.split(':')[0]}"`).join(', ')}]`,
     `    y-axis "Ratio" 0 --> ${axisEnd}`,
-    `    bar [${results.map(({ ratio }) => ratio).join(', ')}]`,
-    `    line [${results.map(() => 1).join(', ')}]`,
+    `    bar [${bars.map(({ value }) => formatNumber(value)).join(', ')}]`,
+    `    line [${bars.map(() => 1).join(', ')}]`,
     '```',
-    '',
-    '| Row | Measures | Result | Target | meshd against Traefik | Size |',
-    '| --- | --- | --- | --- | --- | --- |',
-    ...tableRows,
   ].join('\n')
 }

@@ -208,7 +208,7 @@ export const trafficRows: readonly TrafficRow[] = [
   },
   {
     id: 'idle-pq',
-    name: 'The same after one request, HTTP/1.1',
+    name: 'Memory of an idle browser after one request, HTTP/1.1',
     peer: 'HAProxy',
     maxRatio: 0.9,
     workload: idleBrowsers(oneRequest),

@@ -143,7 +143,7 @@ export const coldLightLoad: TrafficWorkload = {
 
 /**
  * A light load after a warm-up at the same rate. A burst would train the code for full load, and could
- * start a second worker, which is cold. Five rounds last 40 s.
+ * start a second worker, which is cold. A round lasts 8 s.
  */
 export const warmLightLoad: TrafficWorkload = {
   unit: 'µs per request',

@@ -1,9 +1,17 @@
 import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { parseArguments } from '#bench/arguments.ts'
 import { explainMissing, type BenchName, type Requirement } from '#bench/requirements.ts'
-import type { Result } from '#bench/result.ts'
-import { runBenchmarks, type BenchRun } from '#bench/run-benchmarks.ts'
+import { failuresOf, type Result } from '#bench/result.ts'
+import {
+  resultsOfProcess,
+  runBenchmarks,
+  type BenchOutcome,
+  type BenchRun,
+} from '#bench/run-benchmarks.ts'
 
 /** Explains a command line on a machine that lacks `absent`. */
 function explain(line: string, ...absent: Requirement[]): string[] {
@@ -21,9 +29,12 @@ test('names every missing program and privilege of all chosen benchmarks at once
   assert.deepEqual(explain('ingress', 'h2load', 'root'), [])
 })
 
-test('a peer or an engine is required unless the command line leaves it out', () => {
-  assert.equal(explain('ingress', 'caddy', 'io_uring')[0], 'ingress needs io_uring, caddy')
-  assert.deepEqual(explain('ingress --peers haproxy --engines epoll', 'caddy', 'io_uring'), [])
+test('a peer or an engine is required only if the run uses it', () => {
+  assert.equal(
+    explain('ingress --peers haproxy,caddy', 'caddy', 'io_uring')[0],
+    'ingress needs io_uring, caddy',
+  )
+  assert.deepEqual(explain('ingress --engines epoll', 'caddy', 'io_uring'), [])
   assert.equal(explain('edge', 'haproxy', 'micromamba')[0], 'edge needs haproxy, micromamba')
 })
 
@@ -34,9 +45,9 @@ test('refuses peers that leave a row nothing to compare with', () => {
   ])
 })
 
-test('the sites benchmark needs both of its peers, and grows from 20 sites by whole stacks', () => {
+test('the sites benchmark needs its peer, and has at least 20 sites in whole stacks', () => {
   const [missing] = explain('sites --sites 24', 'the git history', 'micromamba')
-  assert.equal(missing, 'sites needs the git history, micromamba')
+  assert.equal(missing, 'sites needs micromamba')
   assert.throws(() => explain('sites --sites 18'), />=20/)
   assert.throws(() => explain('sites --sites 25'), /multiple of 2/)
 })
@@ -71,4 +82,40 @@ test('prints a row before the next row is measured', async () => {
   }
   await run({ a: measure }, [], lines)
   assert.match(lines.join('\n'), /^a .*\n {2}row: 0.50 .*\nmeasuring\n {2}row: 0.25 /)
+})
+
+test('a benchmark that crashes keeps its rows, is named, and does not stop the next', async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'meshd-bench-'))
+  const script = join(dir.path, 'crash.cjs')
+  writeFileSync(
+    script,
+    `process.send({ name: 'row', value: NaN, unit: 'x' }, () => process.kill(process.pid, 'SIGKILL'))`,
+  )
+  const benchmarks = new Map([
+    ['a', () => resultsOfProcess(script, [])],
+    ['b', returning(row(1))],
+  ])
+  const lines: string[] = []
+  const outcomes = new Map<string, BenchOutcome>()
+
+  const code = await runBenchmarks(
+    benchmarks,
+    [],
+    (line) => lines.push(line),
+    (name, outcome) => outcomes.set(name, outcome),
+  )
+  assert.deepEqual(Object.fromEntries(outcomes), {
+    a: { results: [{ name: 'row', value: Number.NaN, unit: 'x' }], isWhole: false },
+    b: { results: [row(1)], isWhole: true },
+  })
+  assert.deepEqual([code, lines.at(-1)], [2, 'not measured:\n  a'])
+})
+
+test("counts the failed requests of meshd's proxies, and names those of a peer", () => {
+  const { value, spread } = failuresOf([
+    ['meshd epoll', 2],
+    ['meshd io_uring', 0],
+    ['HAProxy', 5],
+  ])
+  assert.deepEqual([value, spread], [2, 'meshd epoll 2, HAProxy 5'])
 })

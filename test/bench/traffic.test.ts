@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import { formatResult } from '#bench/result.ts'
 import { formatChart, resultsOf } from '#bench/traffic/report.ts'
 import { verifyWork, type TrafficResponse } from '#bench/traffic/responses.ts'
 import { trafficRows } from '#bench/traffic/traffic-rows.ts'
@@ -29,26 +28,15 @@ test('refuses the responses of a proxy that did less work', () => {
   )
 })
 
-test('the chart of a run shows a lost row, and refuses a run without it', () => {
-  const rows = trafficRows.filter(({ id }) => id === 'gzip-json' || id === 'resumed')
-  const lines = rows.flatMap((row) => {
+test("the chart has the costs that are compared with Traefik's, with the best first", () => {
+  const rows = trafficRows.filter(({ id }) => ['gzip-json', 'resumed', 'grpc'].includes(id))
+  const results = rows.flatMap((row) => {
     const ours = { value: row.id === 'resumed' ? 100 : 440, bodyBytes: 1200 }
-    return resultsOf(row, [ours], [{ value: 200, bodyBytes: 1000 }]).map(formatResult)
+    return resultsOf(row, [ours], [{ value: 200, bodyBytes: 1000 }])
   })
 
-  const chart = formatChart(rows, lines.join('\n  '))
-  assert.match(chart, /x-axis \["resumed", "gzip-json"\]\n.* 0 --> 2.5\n +bar \[0.50, 2.20\]/)
-  assert.ok(chart.includes('| 0.50 | 1.1 | 100 against 200 µs per connection |  |'), chart)
-  assert.ok(chart.includes('| **2.20** | 0.7 | 440 against 200 µs per request | **1.20** |'), chart)
-
-  assert.throws(() => formatChart(rows, lines.slice(1).join('\n')), /no result for gzip-json/)
-})
-
-test('the chart has every row of a run, also one without a target', () => {
-  const sample = { value: 200, bodyBytes: 1000 }
-  const lines = trafficRows.flatMap((row) => resultsOf(row, [sample], [sample]).map(formatResult))
   assert.match(
-    formatChart(trafficRows, lines.join('\n')),
-    /`cold-50` .* \| 1.00 \|  \| 200 against 200/,
+    formatChart(results),
+    /x-axis \["resumed", "gzip-json"\]\n.* 0 --> 2.5\n +bar \[0.50, 2.20\]/,
   )
 })

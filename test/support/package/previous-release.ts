@@ -1,4 +1,4 @@
-// The release with which the benchmarks compare, and from which the long upgrade tests start. It is built
+// The release with which some benchmarks compare, and from which the long upgrade tests start. It is built
 // from the git history with its own dependencies, and kept in the user's cache directory.
 
 import assert from 'node:assert/strict'

@@ -1,4 +1,4 @@
-// The CPU time of a stack's backup: of 20 tiny volumes against one run of restic, and of a shop that has a standby.
+// What frequent backups to a standby cost a shop: their CPU time, and the pause of its writes.
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,8 +9,9 @@ import { eventually } from '#test/support/eventually.ts'
 import { postgresDataDir, postgresImage } from '#test/support/volumes/postgres-image.ts'
 import { buildRelease } from '#tools/packaging/release.ts'
 import { MeasuredCluster } from './commands/machines.ts'
-import { formatNumber, formatSpread, quantile, ratiosOf, type Result } from './result.ts'
+import { formatSpread, quantile, type Result } from './result.ts'
 import { printProgress, printRound } from './run-benchmarks.ts'
+import { deployScript } from './stack-cost.ts'
 
 interface StandbyOptions {
   readonly rounds: number
@@ -20,94 +21,12 @@ interface StandbyOptions {
   readonly seconds: number
 }
 
-const volumeCount = 20
 const uploadCount = 10_000
 const standbyPeriodSeconds = 300
 /** The time after a command in which the machines' work still counts for it. */
 const settleSeconds = 3
 
 const median = (samples: readonly number[]): number => quantile(samples, 0.5)
-
-async function secondsOf(cluster: MeasuredCluster, script: string): Promise<number> {
-  const { clientMs, machinesMs } = await cluster.measure(`${script}; sleep ${settleSeconds}`)
-  return (clientMs + machinesMs) / 1000
-}
-
-/** Starts packaged nodes, and returns them with their folder. */
-async function startCluster(scope: AsyncDisposableStack, nodes: number) {
-  const { path: dir } = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshd-backup-cost-')))
-  printProgress('building and starting the nodes')
-  await buildRelease({ directory: join(dir, 'release') })
-  const cluster = await MeasuredCluster.ofMeshd(
-    join(dir, 'release'),
-    join(dir, 'ours'),
-    scope,
-    nodes,
-  )
-  return { dir, cluster }
-}
-
-async function deploy(cluster: MeasuredCluster, dir: string, stack: object): Promise<void> {
-  writeFileSync(join(dir, 'compose.yaml'), stringify(stack))
-  await cluster.run(`$client stack deploy -q --resolve-image never -c ${dir}/compose.yaml shop`)
-}
-
-/** Adds a target on the manager. The first backups and their trial restores are not measured. */
-async function addTarget(cluster: MeasuredCluster, schedule: string): Promise<void> {
-  printProgress('taking the first backups')
-  await cluster.run(`$client backup target add store node:n1 --schedule '${schedule}'
-    $client backup run shop; $client backup verify`)
-}
-
-const serviceOf = (name: string) => ({
-  image: 'busybox',
-  command: ['sh', '-c', 'echo row >>/data/rows; exec sleep 86400'],
-  volumes: [`${name}:/data`],
-})
-
-export async function* measureBackupCost({ rounds }: { rounds: number }): AsyncIterable<Result> {
-  await using scope = new AsyncDisposableStack()
-  const { dir, cluster } = await startCluster(scope, 1)
-  const names = Array.from({ length: volumeCount }, (_, at) => `v${at + 1}`)
-  await deploy(cluster, dir, {
-    services: Object.fromEntries(names.map((name) => [name, serviceOf(name)])),
-    volumes: Object.fromEntries(names.map((name) => [name, {}])),
-  })
-  await addTarget(cluster, '0 0 29 2 *')
-
-  const folders = names.map((name) => join(cluster.engines[0].volumeDir(`shop_${name}`), '_data'))
-  const restic = `RESTIC_PASSWORD=test restic -q --cache-dir ${dir}/cache --repo ${dir}/repository`
-  const peerLine = `${restic} backup ${folders.join(' ')}`
-  await cluster.run(`${restic} init; ${peerLine}`)
-
-  const rows = [
-    { state: 'unchanged', atMost: 4, change: ':' },
-    {
-      state: 'changed',
-      atMost: 15,
-      change: folders.map((it) => `echo row >>${it}/rows`).join(';'),
-    },
-  ]
-  for (const { state, atMost, change } of rows) {
-    const ours: number[] = []
-    const peer: number[] = []
-    for (let round = 1; round <= rounds; round++) {
-      printRound(round, rounds)
-      await cluster.waitForBackups()
-      await cluster.run(`${change}; sleep ${settleSeconds}`)
-      ours.push(await secondsOf(cluster, '$client backup run shop'))
-      peer.push(await secondsOf(cluster, peerLine))
-    }
-    const ratios = ratiosOf(ours, peer)
-    yield {
-      name: `CPU time of a backup of ${volumeCount} ${state} volumes`,
-      value: median(ratios),
-      unit: '× one restic run',
-      target: { atMost },
-      spread: `${formatNumber(median(ours))} against ${formatNumber(median(peer))} s; ${formatSpread(ratios)}`,
-    }
-  }
-}
 
 const databaseScript = `#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then chown postgres "$PGDATA" && chmod 700 "$PGDATA" && exec su -p postgres -c "exec $0"; fi
@@ -121,14 +40,17 @@ const orderText = 'repeat(md5(random()::text) || md5(random()::text), 15)'
 export async function* measureStandby(options: StandbyOptions): AsyncIterable<Result> {
   const { rounds, megabytes, seconds } = options
   await using scope = new AsyncDisposableStack()
-  const { dir, cluster } = await startCluster(scope, 2)
+  const { path: dir } = scope.use(mkdtempDisposableSync(join(tmpdir(), 'meshd-standby-')))
+  printProgress('building and starting the nodes')
+  await buildRelease({ directory: join(dir, 'release') })
+  const cluster = await MeasuredCluster.ofMeshd(join(dir, 'release'), join(dir, 'ours'), scope)
   const [, worker = cluster.engines[0]] = cluster.engines
   const { archive, flags } = await packImage(dir, postgresImage(databaseScript, {}))
   await worker.docker('import', ...flags, archive, 'postgres')
 
   const placed = { deploy: { placement: { constraints: ['node.hostname==n2'] } } }
   const upload = 'while sleep 1; do head -c 20000 /dev/urandom >/uploads/$$(date +%s); done'
-  await deploy(cluster, dir, {
+  const stack = stringify({
     services: {
       db: { ...placed, image: 'postgres', volumes: [`rows:${postgresDataDir}`] },
       web: {
@@ -140,6 +62,8 @@ export async function* measureStandby(options: StandbyOptions): AsyncIterable<Re
     },
     volumes: { rows: {}, uploads: {} },
   })
+  writeFileSync(join(cluster.dir, 'compose.yaml'), stack)
+  await cluster.run(deployScript)
 
   printProgress('filling the shop')
   const container = (await worker.docker('ps', '-q', '--filter=name=shop_db')).trim()
@@ -159,7 +83,10 @@ export async function* measureStandby(options: StandbyOptions): AsyncIterable<Re
   await worker.docker('exec', '--detach', container, 'sh', '-c', `echo "$0" | ${psql}`, order)
 
   // An hourly schedule keeps the copy, as one of five minutes does. It is next due in almost an hour.
-  await addTarget(cluster, `${(new Date().getUTCMinutes() + 58) % 60} * * * *`)
+  const schedule = `${(new Date().getUTCMinutes() + 58) % 60} * * * *`
+  printProgress('taking the first backups')
+  await cluster.run(`$client backup target add store node:n1 --schedule '${schedule}'
+    $client backup run shop; $client backup verify`)
 
   const costs: number[] = []
   const pauses: number[] = []
@@ -170,7 +97,8 @@ export async function* measureStandby(options: StandbyOptions): AsyncIterable<Re
     await query('checkpoint')
     await cluster.waitForBackups()
     const since = new Date().toISOString()
-    costs.push(await secondsOf(cluster, '$client backup run shop'))
+    const cost = await cluster.measure(`$client backup run shop; sleep ${settleSeconds}`)
+    costs.push((cost.clientMs + cost.machinesMs) / 1000)
     const gaps = `select at - lag(at) over (order by id) as gap from orders where at > '${since}'`
     pauses.push(Number(await query(`select extract(epoch from max(gap)) from (${gaps}) as gaps`)))
   }
