@@ -60,8 +60,9 @@ export async function echoTasks(
   await waitFor(`${name} has ${count} running tasks`, async () => {
     placed = await placedTasksOf(fixture, name)
     const states = placed.map(({ task }) => task.Status.State)
-    assert.deepEqual(states, Array(count).fill('running'), await psOf(fixture, name))
-    return true
+    return states.length === count && states.every((state) => state === 'running')
+  }).catch(async (cause: unknown) => {
+    throw new Error(await psOf(fixture, name), { cause })
   })
   const script = 'until tcp 127.0.0.1 2>/dev/null; do sleep 0.1; done; ip -4 -o addr show eth0'
   const tasks = placed.map(async (task) => {

@@ -90,33 +90,6 @@ const dataDirOf = ({ daemon }: Machine): string => join(daemon.options.dir, 'dat
 /** Each of these needs the cluster for itself. */
 export const repairScenarios: readonly Scenario[] = [
   {
-    name: 'a flow survives a killed daemon and ingress, and deleted rules and devices are repaired',
-    async run(fixture) {
-      const [, second, third] = fixture.machines
-      await using pair = await startPair(fixture, 'survive')
-      const { client, server } = pair
-      const expectEcho = await openFlow(client, 'survive')
-      const stopCalls = await startCalls(client, 'survive')
-      await second.daemon.killDaemon()
-      await expectEcho()
-      await restartDaemon(second)
-      await expectEcho()
-      assert.equal(await stopCalls(), `${server.hostname} ${client.address}`)
-
-      const ingressPid = await readFile(join(dataDirOf(third), 'ingress.pid'), 'utf8')
-      process.kill(Number(ingressPid), 'SIGKILL')
-      await expectEcho()
-
-      const taps = "$(ip -o link | grep -o 'mt-[a-z0-9]*')"
-      await Promise.all([
-        onHost(second, 'nft flush table ip mesh; nft delete table bridge mesh'),
-        onHost(third, `for tap in ${taps}; do ip link delete $tap; done`),
-      ])
-      await pair.waitForCall()
-      await waitForNodes(fixture)
-    },
-  },
-  {
     name: 'a deleted route, policy rule or bridge and a changed sysctl are repaired',
     longReason: 'variant-in-ci',
     async run(fixture) {
@@ -186,7 +159,7 @@ export const repairScenarios: readonly Scenario[] = [
     },
   },
   {
-    name: 'traffic and names continue without quorum, also after a restart of the daemon',
+    name: 'traffic and names continue without quorum, in restarts of daemons and an ingress, and after deleted rules and devices',
     async run(fixture) {
       const [first, second, third] = fixture.machines
       await using pair = await startPair(fixture, 'quorum')
@@ -203,6 +176,18 @@ export const repairScenarios: readonly Scenario[] = [
       await Promise.all([waitUntilUp(first.daemon), restartDaemon(third)])
       await waitForNodes(fixture)
       await expectEcho()
+
+      const ingressPid = await readFile(join(dataDirOf(third), 'ingress.pid'), 'utf8')
+      process.kill(Number(ingressPid), 'SIGKILL')
+      await expectEcho()
+
+      const taps = "$(ip -o link | grep -o 'mt-[a-z0-9]*')"
+      await Promise.all([
+        onHost(second, 'nft flush table ip mesh; nft delete table bridge mesh'),
+        onHost(third, `for tap in ${taps}; do ip link delete $tap; done`),
+      ])
+      await pair.waitForCall()
+      await waitForNodes(fixture)
     },
   },
   {

@@ -191,6 +191,7 @@ export const trafficScenarios: readonly Scenario[] = [
   },
   {
     name: "with mesh.prefer=local, a VIP stays on the caller's node, and an update fails no connection",
+    longReason: 'rule-tested-in-ci',
     async run(fixture) {
       const [first] = fixture.machines
       await createOverlay(fixture, 'near', '--subnet', '10.71.9.0/24')
