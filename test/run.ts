@@ -18,6 +18,7 @@ import {
   ciPlan,
   defaultFiles,
   defaultPlan,
+  jobsOfPlan,
   longPlan,
   needsHost,
   root,
@@ -134,10 +135,8 @@ function plan(): readonly (readonly TestLane[])[] {
 }
 
 const stages = plan()
-const jobs = jobsOfShard(
-  stages.flat().flatMap((lane) => lane.jobs),
-  shard,
-)
+const jobs = jobsOfShard(jobsOfPlan(stages), shard)
+const unstarted = new Set(jobs)
 const progress = new FolderProgress([...jobs])
 const results: JobResult[] = []
 
@@ -154,7 +153,7 @@ function printRepeatHint(failed: readonly JobResult[]): void {
 }
 
 async function runLane(lane: TestLane): Promise<void> {
-  const queue = lane.jobs.filter((job) => jobs.has(job)).values()
+  const queue = lane.jobs.values().filter((job) => unstarted.delete(job))
   const work = async (): Promise<void> => {
     for (const job of queue) {
       // A person waits for chosen files, so they must not yield to other programs.
