@@ -42,8 +42,11 @@ export interface VolumeKeeperDeps extends DriverDeps {
 type Inspection = { readonly record: VolumeRecord } | { readonly error: string }
 
 const retryMs = 2_000
-/** After a task has found a volume empty, it is inspected this many times more to see its first data. */
-const maxFirstLooks = 15
+/**
+ * The rounds in which a volume is inspected for its first data, after a task has found it empty. They get
+ * rarer, because the tasks of a large stack take long to start.
+ */
+const firstLookRounds = [1, 2, 4, 8, 15]
 
 /**
  * Publishes the records of this node's volumes, answers surveys, and writes the marker of a volume
@@ -56,8 +59,8 @@ export class VolumeKeeper implements TaskVolumes {
   readonly #running = new Map<string, Promise<Inspection>>()
   readonly #queued = new Set<string>()
   readonly #errors = new Map<string, string>()
-  /** By name: how many more times a volume without an error is inspected, `retryMs` apart. */
-  readonly #looksLeft = new Map<string, number>()
+  /** By name: in how many rounds of `retryMs` a volume without an error is inspected again. */
+  readonly #looksLeft = new Map<string, readonly number[]>()
   readonly #closed = new AbortController()
   /**
    * The catalog's volumes at the last `follow`. Null until the catalog is current, because a saved
@@ -129,7 +132,7 @@ export class VolumeKeeper implements TaskVolumes {
         (error: unknown) => `cannot prepare volume ${volume.name}: ${describeFault(error)}`,
       )
       if (reason !== null) return { kind: 'wait', reason }
-      if (!result.record.hasData) this.#looksLeft.set(volume.name, maxFirstLooks)
+      if (!result.record.hasData) this.#looksLeft.set(volume.name, firstLookRounds)
       isEmpty ||= !result.record.hasData
     }
     void this.#inspectAgain()
@@ -191,11 +194,13 @@ export class VolumeKeeper implements TaskVolumes {
     this.#isRetryDue = false
     if (signal.aborted) return
     for (const name of this.#errors.keys()) this.refresh(name)
-    for (const [name, count] of this.#looksLeft) {
-      if (count > 1) this.#looksLeft.set(name, count - 1)
+    for (const [name, rounds] of this.#looksLeft) {
+      const later = rounds.map((it) => it - 1).filter((it) => it > 0)
+      if (later.length > 0) this.#looksLeft.set(name, later)
       else this.#looksLeft.delete(name)
-      this.refresh(name)
+      if (later.length < rounds.length) this.refresh(name)
     }
+    void this.#inspectAgain()
   }
 
   /**
@@ -228,7 +233,7 @@ export class VolumeKeeper implements TaskVolumes {
       if (own !== undefined && own.body.Transfer === undefined) {
         record = await this.#setup.apply(own, record, mount)
         // No event tells that a disk has been mounted.
-        if (record.isOtherFolder === true) this.#looksLeft.set(name, 1)
+        if (record.isOtherFolder === true) this.#looksLeft.set(name, [1])
         else if (record.hasData) this.#looksLeft.delete(name)
       }
       this.#errors.delete(name)
