@@ -1,8 +1,10 @@
+import { sleep } from '#mesh/base/clock.ts'
 import { generateId, type NodeId } from '#mesh/base/ids.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import type { Random } from '#mesh/base/random.ts'
 import type { MeshNode } from '#mesh/node/mesh-node.ts'
 import { planGrants, type DerivePassword } from '#model/backup/planning/grants.ts'
+import { repositoryKind } from '#model/backup/repository.ts'
 import { runRecordPrefix, type RunRecord } from '#model/backup/run-record.ts'
 import type { ClusterView } from '#model/observed.ts'
 import { splitIntoBatches } from '#model/transactions.ts'
@@ -25,9 +27,10 @@ const spec = {
   // Backups become due with time. They start at the next resync.
   resyncMs: 2000,
   minIntervalMs: 100,
-  // The volumes of a large run report one by one, and each plan reads all of them.
-  burst: { passes: 10, intervalMs: 500 },
 }
+
+/** The pause after a plan. It grows with the repositories, which report one by one, and which each plan reads. */
+const pause = { perRepositoryMs: 2, maxMs: 1000 }
 
 /** Starts backups and trial restores, and stores their results, whenever this node leads. */
 export const manageBackups = (deps: BackupLoopDeps): Disposable =>
@@ -90,5 +93,11 @@ class BackupLoop {
       const result = await node.propose(changes, { isEssential: true })
       if (result.kind === 'refused') throw new MeshError({ code: result.refusal.code })
     }
+
+    const pauseMs = Math.min(
+      pause.maxMs,
+      catalog.list(repositoryKind).length * pause.perRepositoryMs,
+    )
+    if (pauseMs > spec.minIntervalMs) await sleep(clock, pauseMs, signal)
   }
 }

@@ -53,9 +53,12 @@ export const foldersOf = (repository: Pick<BackupRepository, 'Name' | 'Backups'>
   ...new Set(repository.Backups.map((backup) => folderOf(repository, backup))),
 ]
 
+/** Returns the name of the repository that has this folder in one of its epochs. */
+export const repositoryOfFolder = (folder: string): string => folder.replace(/\.\d+$/, '')
+
 /** Whether `folder` is that of any epoch of this repository. */
 export const hasFolder = ({ Name }: BackupRepository, folder: string): boolean =>
-  folder.replace(/\.\d+$/, '') === Name
+  repositoryOfFolder(folder) === Name
 
 /** The id of a repository's object in the catalog, or of the access to one folder. */
 export const repositoryId = (target: string, name: string): string => `${target}/${name}`

@@ -181,12 +181,12 @@ function compileCron(pattern: string, timezone: string): NextRun | string {
   try {
     const cron = new Cron(pattern, { timezone, mode: '5-or-6-parts', sloppyRanges: true })
     // A plan asks the same for each volume, and an answer takes a tenth of a millisecond.
-    let last: { readonly afterMs: number; readonly nextMs: number | null } | undefined
+    const answers = new QuickLRU<number, number | null>({ maxSize: 16 })
     const next: NextRun = (afterMs) => {
-      if (last?.afterMs !== afterMs) {
-        last = { afterMs, nextMs: cron.nextRun(new Date(afterMs))?.getTime() ?? null }
+      if (!answers.has(afterMs)) {
+        answers.set(afterMs, cron.nextRun(new Date(afterMs))?.getTime() ?? null)
       }
-      return last.nextMs
+      return answers.get(afterMs) ?? null
     }
     return next(0) === null ? 'no date matches it' : next
   } catch (error) {

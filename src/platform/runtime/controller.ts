@@ -4,7 +4,7 @@ import type { DriverDeps } from '#mesh/base/log.ts'
 import { MeshError } from '#mesh/base/mesh-error.ts'
 import { LogThrottle } from '#mesh/base/rate-limit.ts'
 import type { CatalogDelta } from '#mesh/catalog/types.ts'
-import { SerialLoop, type BurstLimit } from './serial-loop.ts'
+import { SerialLoop } from './serial-loop.ts'
 
 /** Names a controller, and says when it runs a pass. */
 export interface ControllerSpec {
@@ -16,7 +16,6 @@ export interface ControllerSpec {
   readonly resyncMs: number
   /** The minimum time between the starts of two passes. The default is 0. */
   readonly minIntervalMs?: number
-  readonly burst?: BurstLimit
 }
 
 /** Compares the desired with the actual state once, and acts. `signal` aborts when the controller stops. */
@@ -65,12 +64,12 @@ export class Controller implements Disposable {
 
   /** Starts the controller. The first pass begins after the constructor has returned. */
   constructor(spec: ControllerSpec & { readonly pass: ControllerPass }, deps: ControllerDeps) {
-    const { name, kinds, resyncMs, minIntervalMs = 0, burst, pass } = spec
+    const { name, kinds, resyncMs, minIntervalMs = 0, pass } = spec
     this.name = name
     this.#pass = pass
     this.#deps = deps
     this.#throttle = new LogThrottle(deps.clock)
-    this.#passes = new SerialLoop(deps.clock, minIntervalMs, () => this.#attempt(), burst)
+    this.#passes = new SerialLoop(deps.clock, minIntervalMs, () => this.#attempt())
     const isWatched = ({ kind }: { readonly kind: string }): boolean =>
       typeof kinds === 'function' ? kinds(kind) : kinds.includes(kind)
     this.#stops = [

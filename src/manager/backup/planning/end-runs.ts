@@ -317,7 +317,7 @@ function afterPruning(
   }
 
   if (record === undefined || record.Result === 'needs-stop' || record.Result === 'stored') {
-    const isRead = isBeingRead(subject.body, catalog)
+    const isRead = isBeingRead(subject.body, input)
     const Run: BackupRun = isRead ? { ...run, Pruning: { ...run.Pruning, IsReadOnly: true } } : run
     return { ...subject.body, Run }
   }

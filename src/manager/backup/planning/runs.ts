@@ -5,7 +5,7 @@ import type { CatalogReader } from '#mesh/catalog/types.ts'
 import type { BackupSubject } from '#model/backup/planning/coverage.ts'
 import { restoreGrantsOf } from '#model/backup/planning/grants.ts'
 import {
-  hasFolder,
+  repositoryOfFolder,
   type BackupAction,
   type BackupRepository,
   type BackupRun,
@@ -13,6 +13,7 @@ import {
 import { runRecordKey, type RunRecord } from '#model/backup/run-record.ts'
 import { explainRemovedStore } from '#model/backup/store-node.ts'
 import type { BackupTarget } from '#model/backup/target.ts'
+import { memoize } from '#model/catalog-object.ts'
 import { nodeById } from '#model/node.ts'
 import { describeOperation, findAwaited } from '#model/volumes/operations.ts'
 
@@ -99,9 +100,15 @@ export function recordOfRun(
   return record?.Result === 'copied' || record?.Result === 'uploading' ? undefined : record
 }
 
+/** The names of the repositories that restores read, found once for each plan. */
+const namesBeingRead = memoize(
+  ({ catalog }: BackupPlanInput) =>
+    new Set(restoreGrantsOf(catalog).map(([, folder]) => repositoryOfFolder(folder))),
+)
+
 /** Whether a restore reads this repository. Retention could remove its backup, or move its data. */
-export const isBeingRead = (body: BackupRepository, catalog: CatalogReader): boolean =>
-  restoreGrantsOf(catalog).some(([, folder]) => hasFolder(body, folder))
+export const isBeingRead = ({ Name }: BackupRepository, input: BackupPlanInput): boolean =>
+  namesBeingRead(input).has(Name)
 
 /** Whether a run has lasted too long to make other runs wait. */
 export const hasHadTurn = (

@@ -121,7 +121,7 @@ export function startRuns(subjects: readonly BackupSubject[], input: BackupPlanI
 
   const ready = subjects
     .filter((it) => it.isCovered && obstacleOf(it, catalog) === null)
-    .filter(({ body }) => !isBeingRead(body, catalog))
+    .filter(({ body }) => !isBeingRead(body, input))
   const copyRuns = new Map(
     ready.flatMap((subject) => {
       const planned = planRestorePointRun(subject, catalog)
