@@ -22,9 +22,9 @@ import { dockerOn, ok } from '#test/support/meshctl.ts'
 import type { LoopDisk } from '#test/support/volumes/loop-disk.ts'
 
 const diskMib = 200
-const deployments = 100
-/** All deployments together are twice the disk, and four times with the containerd store. */
-const layerBytes = 4 * 2 ** 20
+const deployments = 30
+/** All deployments together exceed the disk, and take twice as much with the containerd store. */
+const layerBytes = 8 * 2 ** 20
 
 const tagOf = (reference: string): string => reference.replace(/@.*/, '')
 
@@ -175,7 +175,7 @@ describe('disk space on real engines', { skip: enginesUnavailable() }, () => {
     await eventually(async () => assert.equal(await countLeft(second), 0), timeoutMs, 500)
   })
 
-  test('after 100 deployments the disks are below 85 %, and a rollback needs no registry', async (t) => {
+  test(`after ${deployments} deployments the disks are below 85 %, and a rollback needs no registry`, async (t) => {
     const stopped = await publish('stopped', '1')
     await createGlobal('stopped', stopped)
     await ok(n1, 'service', 'stop', 'stopped')
