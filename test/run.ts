@@ -153,9 +153,9 @@ function printRepeatHint(failed: readonly JobResult[]): void {
 }
 
 async function runLane(lane: TestLane): Promise<void> {
-  const queue = lane.jobs.values().filter((job) => unstarted.delete(job))
   const work = async (): Promise<void> => {
-    for (const job of queue) {
+    for (const job of lane.jobs) {
+      if (!unstarted.delete(job)) continue
       // A person waits for chosen files, so they must not yield to other programs.
       const result = await runJob(paths.length > 0 ? { ...job, isLowPriority: false } : job)
       if (isVerbose) console.log(`\n# ${formatTiming(result)}\n${result.output}`)
