@@ -54,6 +54,8 @@ async function folderWith(
 }
 
 const examplePort = 8080
+/** Each request starts `psql` and a server process, so a client without this pause would take a whole core. */
+const examplePauseMs = 250
 const exampleServices = ['app', 'backup', 'db', 'migrate', 'proxy'].map((name) => `notes_${name}`)
 
 async function pageOf(fixture: EngineFixture, machine: Machine): Promise<string> {
@@ -120,7 +122,7 @@ const example: Scenario = {
       ])
     const untouchedIds = await untouched()
 
-    const failures = await fixture.underLoad(examplePort, fixture.machines, async () => {
+    const updateTwice = async (): Promise<void> => {
       await appendFile(
         join(dir, 'schema.sql'),
         "INSERT INTO notes VALUES (2, 'Another') ON CONFLICT DO NOTHING;\n",
@@ -145,7 +147,13 @@ const example: Scenario = {
         /^(?:update service \w+\n {2}\+ depends_on\n)+(?! |update|rerun)/,
       )
       assert.equal(await pageOf(fixture, n2), 'Third\nThe first note\nAnother\n')
-    })
+    }
+    const failures = await fixture.underLoad(
+      examplePort,
+      fixture.machines,
+      updateTwice,
+      examplePauseMs,
+    )
     assert.deepEqual(failures, [])
     assert.deepEqual(await untouched(), untouchedIds)
 

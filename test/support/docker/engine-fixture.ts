@@ -50,7 +50,6 @@ export interface WebResponse {
   readonly task: string
 }
 
-const pauseMs = 20
 const responseTimeoutMs = 5000
 
 interface FixtureParts {
@@ -328,11 +327,14 @@ export class EngineFixture implements AsyncDisposable {
   /**
    * Sends requests to `machines` continuously, without retries, while `action` runs. Returns the
    * requests that failed.
+   *
+   * @param pauseMs - The time between a response and the next request to the same machine.
    */
   async underLoad(
     port: number,
     machines: readonly Machine[],
     action: () => Promise<void>,
+    pauseMs: number = 20,
   ): Promise<readonly FailedRequest[]> {
     const startedMs = performance.now()
     const failures: FailedRequest[] = []
