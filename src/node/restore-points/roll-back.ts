@@ -15,7 +15,7 @@ import { runCommands } from '../copy/commands.ts'
 import { copyFault, diskUsage, removeTree, syncFileSystems } from '../copy/programs.ts'
 import { walkTrees } from '../copy/tree-walk.ts'
 import { forAll, isUnchanged } from '../data/consistent-copy.ts'
-import { foreignUsersOf } from '../data/foreign-users.ts'
+import { findRemainingUser, foreignUsersOf } from '../data/foreign-users.ts'
 import { usersOfPlaces, type Place } from '../data/place.ts'
 import { dataFolderOf } from '../volumes/project-folder.ts'
 import {
@@ -80,7 +80,9 @@ export async function checkRollback(
   })
 
   const views = point.Volumes.flatMap(({ ID }) => volumeById(catalog(), ID) ?? [])
-  requireNoWriter(foreignUsersOf(await usersOfReturns(returns, context), views, catalog()))
+  refuseWriter(
+    writerAmong(foreignUsersOf(await usersOfReturns(returns, context), views, catalog())),
+  )
 
   const others = retainedIdsOf(catalog()).difference(new Set([point.Id]))
   const unshared = returns.filter(({ saved }) => others.isDisjointFrom(new Set(pointsOf(saved))))
@@ -105,8 +107,10 @@ const usersOfReturns = (returns: readonly Return[], { engine }: StepContext) =>
     returns.map(({ place }) => place),
   )
 
-function requireNoWriter(users: readonly VolumeUser[]): void {
-  const writer = users.find(({ isWriter }) => isWriter)
+const writerAmong = (users: readonly VolumeUser[]): VolumeUser | undefined =>
+  users.find(({ isWriter }) => isWriter)
+
+function refuseWriter(writer: VolumeUser | undefined): void {
   if (writer !== undefined) throw copyFault(`container ${writer.name} writes to it`)
 }
 
@@ -205,7 +209,8 @@ export async function prepareRollback(
   })
 
   const { returns, reversals } = await checkRollback(point, volumes, context)
-  requireNoWriter(await usersOfReturns(returns, context))
+  const findWriter = () => usersOfReturns(returns, context).then(writerAmong)
+  refuseWriter(await findRemainingUser(findWriter, context))
 
   await using lists = await createListFolder()
   const commands = []

@@ -24,7 +24,7 @@ import { copyFault, diskUsage, removeTree, syncFileSystems, usableBytes } from '
 import { featuresOf, requireRsync, runPass, type CopyPass } from '../copy/rsync.ts'
 import { createDestination, findDestinationFolder, openDestination } from '../data/destination.ts'
 import type { Destination } from '../data/destination.ts'
-import { foreignUsersOf } from '../data/foreign-users.ts'
+import { findRemainingUser, foreignUsersOf } from '../data/foreign-users.ts'
 import { isHostFolder, placeAt, usersOfPlaces, type Place } from '../data/place.ts'
 import { requireReplaceable } from '../data/replace.ts'
 import { findSourceCopy } from '../data/source-copy.ts'
@@ -451,18 +451,24 @@ export class IncomingTransfer {
     place: Place,
     haveTasksStopped = true,
   ): Promise<void> {
-    const { engine, self, view } = this.#deps
+    const { engine, self, view, clock } = this.#deps
     const node = this.#nameOf(self)
     if (
       volumesNamed(view().catalog, name).some((other) => other.id !== id && other.home === self)
     ) {
       throw copyFault(`${node} is the home of another volume named ${name}`)
     }
-    const all = await usersOfPlaces(engine, [place])
-    const users = haveTasksStopped ? all : foreignUsersOf(all, this.#volumes, view().catalog)
-    // A reader would keep the `_data` that is renamed. The folder of an operator stays in its place.
-    const reader = home === self && place.path === place.paths.data ? users[0] : undefined
-    const user = users.find(({ isWriter }) => isWriter) ?? reader
+
+    const findUser = async () => {
+      const all = await usersOfPlaces(engine, [place])
+      const users = haveTasksStopped ? all : foreignUsersOf(all, this.#volumes, view().catalog)
+      // A reader would keep the `_data` that is renamed. The folder of an operator stays in its place.
+      const reader = home === self && place.path === place.paths.data ? users[0] : undefined
+      return users.find(({ isWriter }) => isWriter) ?? reader
+    }
+    const user = haveTasksStopped
+      ? await findRemainingUser(findUser, { clock, signal: this.#signal })
+      : await findUser()
     if (user !== undefined) {
       throw copyFault(
         `container ${user.name} on ${node} uses volume ${name}`,

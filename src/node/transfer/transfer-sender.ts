@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream'
 import type * as z from 'zod'
-import { sleep, withTimeout } from '#mesh/base/clock.ts'
+import { withTimeout } from '#mesh/base/clock.ts'
 import { describeFault } from '#mesh/base/mesh-error.ts'
 import { projectPathLabel } from '#model/anonymous-volumes.ts'
 import type { ClusterView } from '#model/observed.ts'
@@ -20,6 +20,7 @@ import {
 } from '../copy/changed-files.ts'
 import { copyFault, diskUsage } from '../copy/programs.ts'
 import { requireRsync, senderArguments, type CopyPass } from '../copy/rsync.ts'
+import { findRemainingUser } from '../data/foreign-users.ts'
 import { openPlace, requireTaskView } from '../data/place.ts'
 import { dataFolderOf } from '../volumes/project-folder.ts'
 import { findSourceCopy } from '../data/source-copy.ts'
@@ -51,12 +52,6 @@ type FinalPlan = z.infer<typeof finalCopySchema>
  * received a change of the catalog first.
  */
 const catalogLagMs = 15_000
-/**
- * Most checks for containers that still write to a volume before its final copy. The container of a
- * deleted task gets 10 s to stop.
- */
-const maxUserChecks = 60
-const userCheckPeriodMs = 250
 
 /** Sends the volumes of this node to the destinations that the catalog names. It changes none of them. */
 export class TransferSender implements Disposable {
@@ -226,14 +221,13 @@ export class TransferSender implements Disposable {
     folder: string,
     signal: AbortSignal,
   ): Promise<FinalPlan> {
-    const { engine, self } = this.#context
+    const { engine, self, clock } = this.#context
     await waitForView(this.#context, signal, (view) => haveTasksEnded(view, volume.id, self))
-    for (let check = 1; ; check++) {
-      const writer = (await engine.usersOf([volume.name])).find(({ isWriter }) => isWriter)
-      if (writer === undefined) break
-      if (writer.taskId === '' || check === maxUserChecks) throw foreignWriter(writer.name, volume)
-      await sleep(this.#context.clock, userCheckPeriodMs, signal)
-    }
+    const findWriter = async () =>
+      (await engine.usersOf([volume.name])).find(({ isWriter }) => isWriter)
+    const writer = await findRemainingUser(findWriter, { clock, signal })
+    if (writer !== undefined) throw foreignWriter(writer.name, volume)
+
     await openPlace(engine, volume)
     return this.#plan(session, folder, { signal })
   }

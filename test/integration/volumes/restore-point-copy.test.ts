@@ -184,6 +184,25 @@ test('a container that no rollback or restore would stop is found while the task
   await site.enter('first', 'checking')
 })
 
+test('a rollback and a restore wait for a busy engine that still lists an ended task', async () => {
+  await using point = await createSite('volume')
+  const { site, folder } = point
+  await site.backUp()
+  await site.makeRestorePoint()
+
+  let staleListings = 0
+  const ended = { name: 'task', taskId: 'ended', isWriter: true, isOwnTask: true }
+  Object.defineProperty(site, 'users', { get: () => (staleListings-- > 0 ? [ended] : []) })
+
+  for (const replace of [() => site.rollBack(), () => site.restore()]) {
+    shellIn(folder, 'echo bad >rows')
+    staleListings = 3
+    await replace()
+    assert.equal(shellIn(folder, 'cat rows').trim(), 'good')
+    assert.ok(staleListings < 0, 'the data was replaced only after a listing without the task')
+  }
+})
+
 /** Returns the volumes for which a step has reported a lack of room. */
 const withoutRoom = (step: Promise<void>) =>
   step.then(
