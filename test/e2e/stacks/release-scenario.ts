@@ -1,4 +1,4 @@
-// The short form of test/long/releases, with busybox in the place of Django.
+// The short form of test/long/releases, with busybox in the place of a real application.
 import assert from 'node:assert/strict'
 import { idsOf, runningTasksOf, waitForStatus, type Scenario } from '../engines/scenario-context.ts'
 import { releasedHost, ReleasedSite } from './released-site.ts'

@@ -76,13 +76,13 @@ export class ServiceWait {
   #iteration: number | null = null
   #isStale = false
 
-  /** Starts the timeout. */
+  /** Starts the timeout, toward which the wait for other services counts. */
   constructor(session: Session, options: WaitOptions, goal: WaitGoal) {
     this.#session = session
     this.goal = goal
     this.startedMs = session.io.nowMs()
     this.release = new ReleaseWatch(session, options)
-    this.#timer = new WaitTimer(options, this.startedMs)
+    this.#timer = new WaitTimer(options, this.startedMs - (goal.waitedMs ?? 0))
     this.#canary = new CanaryWatch(session)
   }
 

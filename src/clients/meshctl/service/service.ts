@@ -19,7 +19,7 @@ import { findService } from './find-service.ts'
 import { findInStopOrder, waitForDependents } from './stop-order.ts'
 import { expandStacks } from './stack-names.ts'
 import { withChosenOrder, withNotedChoices } from './update-order.ts'
-import { converge } from '../rollout/converge.ts'
+import { converge, convergeEach } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, withRouteCheck, type WaitFlags } from '../rollout/wait.ts'
 import { pinImage } from '../rollout/image-pin.ts'
@@ -87,7 +87,7 @@ export async function scaleServices(
     session.io.out(`${name} scaled to ${replicas}\n`)
   })
   if (flags.detach === true) return
-  for (const id of scaled) await converge(session, id, options, 'scale')
+  await convergeEach(session, new Map(scaled.map((id) => [id, 'scale'])), options)
 }
 
 function parseScale(arg: string): { name: string; replicas: number } {

@@ -6,7 +6,7 @@ import { trafficSettingsOf } from '#model/labels/traffic-labels.ts'
 import type { ApiService } from '#model/responses/objects.ts'
 import { withStopped } from '#model/service.ts'
 import { forEachItem, printWarnings, type Session } from '../session/session.ts'
-import { converge, convergeEach } from '../rollout/converge.ts'
+import { convergeEach } from '../rollout/converge.ts'
 import type { ServiceChange } from '../rollout/convergence.ts'
 import { waitOptions, type WaitFlags } from '../rollout/wait.ts'
 import { findService } from './find-service.ts'
@@ -89,13 +89,13 @@ export async function wakeServices(
     noun: 'service with mesh.sleep',
   })
 
-  const ids = new Set<string>()
+  const woken = new Map<string, ServiceChange>()
   await forEachItem(selected, session, async (name) => {
     const { ID, Spec } = await findService(session, name)
     await session.client.call('POST /services/{}/wake', ID)
-    ids.add(ID)
+    woken.set(ID, 'none')
     session.io.out(`${Spec.Name}\n`)
   })
   if (flags.detach === true) return
-  await forEachItem([...ids], session, (id) => converge(session, id, options, 'none'))
+  await convergeEach(session, woken, options)
 }

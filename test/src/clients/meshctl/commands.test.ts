@@ -338,6 +338,25 @@ test('service restart forces an update, and leaves a stopped service alone', asy
   assert.match((await run('restart', 'web')).err, /is stopped\n.*service start web/)
 })
 
+test('service start has one timeout for all services, and names each that has missed it', async () => {
+  await using server = await startApi()
+  const names = ['a', 'b', 'c', 'd', 'e']
+  let pauses = 0
+  const options = { hasVirtualTime: true, onSleep: () => void pauses++ }
+  const run = (...args: string[]) => meshctl(server.socketPath, ['service', ...args], options)
+  for (const name of names) {
+    server.mesh.pendingServices.set(name, 'no suitable node')
+    await run('create', '--detach', '--name', name, 'img')
+  }
+  await run('stop', '--detach', ...names)
+
+  const { code, out, err } = await run('start', '--timeout', '2s', ...names)
+  assert.equal(code, 6)
+  assert.ok(out.startsWith('a\nb\nc\nd\ne\n'), out)
+  assert.equal(err.match(/did not converge within 2 s/g)?.length, names.length)
+  assert.equal(pauses, 10)
+})
+
 test('suggests the full name of a service, and the noun of a command', async () => {
   await using server = await startApi()
   const errorOf = async (...args: string[]) => (await meshctl(server.socketPath, args)).err
