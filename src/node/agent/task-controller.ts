@@ -177,6 +177,7 @@ export class TaskController {
       hasOverlays: this.#overlays !== null,
       hasSecrets: (task.body.Spec.ContainerSpec.Secrets ?? []).length > 0,
       env: task.body.Spec.ContainerSpec.Env,
+      healthCheck: task.body.Spec.ContainerSpec.Healthcheck?.Test,
       probedPorts: this.#ports.probedPorts,
       awaitedPorts: this.#ports.awaitedPorts,
       requests: this.#ports.requests,

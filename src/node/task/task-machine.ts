@@ -89,6 +89,8 @@ export interface TaskMachineOptions {
   readonly hasSecrets?: boolean
   /** The task's variables, whose values stay out of its status. */
   readonly env?: readonly string[] | undefined
+  /** The command of its health check, whose passwords stay out too. */
+  readonly healthCheck?: readonly string[] | undefined
   /** The TCP target ports. Each gets traffic once it has accepted a connection. */
   readonly probedPorts: readonly number[]
   /** The ports that the predecessor served. The task is not `running` until all of them accept. */
@@ -607,8 +609,9 @@ export class TaskMachine {
     if (container === null) return this.#onMissing()
     const isRestarted = wasRestarted(this.#container, container)
     this.#container = container
-    const { hasSecrets, env } = this.#options
-    const shown = hasSecrets === true ? withoutOutput(container) : withMaskedOutput(container, env)
+    const { hasSecrets, env, healthCheck } = this.#options
+    const shown =
+      hasSecrets === true ? withoutOutput(container) : withMaskedOutput(container, env, healthCheck)
     if (!container.running) {
       const result = this.#shouldStop ? this.#requestedResult() : resultOfExit(shown)
       return this.#terminate(this.#pendingResult ?? result)

@@ -72,16 +72,22 @@ export const withoutOutput = (container: ContainerStatus): ContainerStatus => ({
   ...(container.healthOutput !== undefined && { healthOutput: 'see `docker inspect` on its node' }),
 })
 
-/** Masks the values of a task's variables in what its container printed. */
+/**
+ * Masks the values of a task's variables in what its container printed.
+ *
+ * @param healthCheck - The command of its health check, whose passwords are masked in that check's output.
+ */
 export function withMaskedOutput(
   container: ContainerStatus,
-  env?: readonly string[],
+  env: readonly string[] = [],
+  healthCheck: readonly string[] = [],
 ): ContainerStatus {
   const { lastLine, healthOutput } = container
+  const ofCheck = [...env, `healthcheck=${healthCheck.join(' ')}`]
   return {
     ...container,
     ...(lastLine !== undefined && { lastLine: maskLastLine(lastLine, env) }),
-    ...(healthOutput !== undefined && { healthOutput: maskLastLine(healthOutput, env) }),
+    ...(healthOutput !== undefined && { healthOutput: maskLastLine(healthOutput, ofCheck) }),
   }
 }
 

@@ -530,6 +530,22 @@ test('the error of a task with secrets includes none of its output', () => {
   )
 })
 
+test('the error of an unhealthy task has no password of its health check', () => {
+  const healthCheck = ['CMD-SHELL', 'wget -q -O- redis://:hunter2@localhost']
+  const healthOutput = 'wget: bad url: redis://:hunter2@localhost'
+  runSteps(
+    { ...portless, healthCheck },
+    toCreating,
+    toStarting,
+    [{ kind: 'started', container: { ...up, health: 'starting' } }, ''],
+    [inspected({ ...up, health: 'unhealthy', healthOutput }), 'starting~, stop'],
+    [
+      { kind: 'stopped', container: exited(143) },
+      'failed (unhealthy container: wget: bad url: redis://:${healthcheck}@localhost (it was never healthy; a slow start needs a longer start_period))',
+    ],
+  )
+})
+
 test('the error of a task has its output without the values of its variables', () => {
   const options = { ...portless, env: ['DATABASE_URL=postgres://app:correct-horse@db'] }
   runSteps(options, toCreating, toStarting, [
