@@ -155,7 +155,8 @@ export function* summarizeService(
 function canRollBack(catalog: CatalogReader, { body, labels }: ServiceView): boolean {
   if (body.Inactive !== undefined) return false
   const { kind } = findRollbackTarget(catalog, labels[namespaceLabel] ?? '', {})
-  return body.PreviousSpec !== undefined || kind === 'found' || kind === 'is-rollback'
+  // After a rollback of the stack, a person has to name the release.
+  return kind === 'found' || (kind !== 'is-rollback' && body.PreviousSpec !== undefined)
 }
 
 function summarizeTraffic(

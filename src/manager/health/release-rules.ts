@@ -114,7 +114,8 @@ function adviseOn(catalog: CatalogReader, release: Release): string {
   const target = findRollbackTarget(catalog, Stack, { To })
   if (State === 'went back' || target.kind !== 'found') return correction
 
-  const code = `\`${rollbackCommand(Stack, { To })}\` returns the code`
+  const caveat = State === 'paused' ? ', which may not work with that data' : ''
+  const code = `\`${rollbackCommand(Stack, { To })}\` returns the code${caveat}`
   const point = findRestorePointFor(catalog, target)
   const volumes = point?.Phase === 'ready' ? point.Volumes.map(({ Name }) => Name) : []
   const data = `\`${rollbackCommand(Stack, { To, HasData: true })}\` returns the data too, and takes out later writes to ${listOf(volumes)}`

@@ -86,4 +86,5 @@ test('an unchanged service rolls its stack back, after the risk of the changed d
   await dialog.getByRole('button', { name: 'Roll back anyway' }).click()
   await dialog.waitFor({ state: 'detached' })
   assert.equal(stack.images(), 'db:1 web:1')
+  await page.getByRole('button', { name: 'Roll back', disabled: true }).waitFor()
 })

@@ -165,8 +165,8 @@ const withRemedy = ({ Problem, Remedy }: ApiHealth): string =>
 function BackupState({ report, gaps }: { report: JudgedBackup; gaps: readonly SkippedMount[] }) {
   const parts = excludedPartsOf(report.Volume?.Name, gaps)
   const note =
-    formatCause(readBackupProblem(report)) ||
     withRemedy(report.Health) ||
+    formatCause(readBackupProblem(report)) ||
     (parts.length > 0 && `without ${parts.join(', ')}`)
   return <Health of={labelOfBackup(report, gaps)} note={note && <WithCode text={note} />} />
 }
