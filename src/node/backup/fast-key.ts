@@ -77,7 +77,9 @@ export const createRepository: NonNullable<ResticOptions['createRepository']> = 
     // A key of restic's own holds another master key, and may be all that opens the data beside it.
     const found = await session.list('keys', signal)
     if (found.countWithPrefix(fastKeyPrefix) < found.size) return false
-    if (await untilAborted(signal, () => session.has('config'))) return false
+    if ((await untilAborted(signal, () => session.has('config'))) !== false) return false
+    // Snapshots that have lost their keys may have another master key.
+    if (found.size === 0 && (await session.list('snapshots', signal)).size > 0) return false
 
     const { id, content } = buildKeyFile(password, Buffer.from(JSON.stringify(masterKey)))
     await session.addFile(`keys/${id}`, content, signal)

@@ -379,6 +379,12 @@ export function testManager(): void {
     shellIn(join(setup.dir, folder), 'rm config')
     assert.equal(await createRepository(setup.direct(folder), new AbortController().signal), false)
     assert.equal((await readdir(join(setup.dir, folder, 'keys'))).length, 1)
+
+    shellIn(
+      join(setup.dir, folder),
+      `rm keys/*; mkdir -p snapshots; echo >snapshots/${'b'.repeat(64)}`,
+    )
+    assert.equal(await createRepository(setup.direct(folder), new AbortController().signal), false)
   })
 
   test('an unknown access key is not read as a missing repository', async () => {
