@@ -381,7 +381,12 @@ export class TaskController {
     if (hasExited !== true || watched !== this.#process) return
     this.#process = null
     this.#hasProcessExited = true
-    this.#deps.log.warn({ task: this.id }, 'task process ended, and the engine has not reported it')
+    // In a stop, the process always ends before the engine answers.
+    const level = this.#isChanging ? 'debug' : 'warn'
+    this.#deps.log[level](
+      { task: this.id },
+      'task process ended, and the engine has not reported it',
+    )
     this.#step({ kind: 'process-exited' })
   }
 
