@@ -342,7 +342,7 @@ test('service start has one timeout for all services, and names each that has mi
   await using server = await startApi()
   const names = ['a', 'b', 'c', 'd', 'e']
   let pauses = 0
-  const options = { hasVirtualTime: true, onSleep: () => void pauses++ }
+  const options = { hasVirtualTime: true, onSleep: () => pauses++ }
   const run = (...args: string[]) => meshctl(server.socketPath, ['service', ...args], options)
   for (const name of names) {
     server.mesh.pendingServices.set(name, 'no suitable node')
