@@ -379,12 +379,17 @@ export function testManager(): void {
     shellIn(join(setup.dir, folder), 'rm config')
     assert.equal(await createRepository(setup.direct(folder), new AbortController().signal), false)
     assert.equal((await readdir(join(setup.dir, folder, 'keys'))).length, 1)
+  })
 
-    shellIn(
-      join(setup.dir, folder),
-      `rm keys/*; mkdir -p snapshots; echo >snapshots/${'b'.repeat(64)}`,
-    )
-    assert.equal(await createRepository(setup.direct(folder), new AbortController().signal), false)
+  test('S3: no repository is created beside snapshots that have lost their keys', async () => {
+    await using server = await startS3Server()
+    const repository = { ...names, ...generated, address: server.address, secret: server.secret }
+    const { signal } = new AbortController()
+    await using session = await openTargetSession(repository, 'add', signal)
+    await session.addFile(`snapshots/${'b'.repeat(64)}`, 'of another key', signal)
+
+    assert.equal(await createRepository(repository, signal), false)
+    assert.equal((await session.list('keys', signal)).size, 0)
   })
 
   test('an unknown access key is not read as a missing repository', async () => {
