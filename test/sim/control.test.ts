@@ -33,31 +33,36 @@ for (const seed of failedSeeds('control')) {
 
 test('canaries, sleep and autoscaling keep their invariants under faults and new leaders', async () => {
   const count = Math.ceil(seeds / 3)
-  const search = new TrafficSearch({
-    firstSeed,
-    seeds: count,
-    cpuSeconds: Infinity,
-    failuresWanted: 1,
-  })
-  await search.run()
-  const [failed] = search.failed
-  if (failed !== undefined) recordFailedSeed('traffic', failed.seed)
-  assert.deepEqual(
-    failed?.violations ?? [],
-    [],
-    `replay with: npm run sim -- --traffic --only --seed ${failed?.seed}`,
-  )
-  for (const kind of [
+  const kinds = [
     'canary-promoted',
     'canary-failed',
     'sleep',
     'wake',
     'scale-up',
     'scale-down',
-  ] as const) {
-    assert.ok(search.decisions.has(kind), `no decision was ${kind}`)
+  ] as const
+  let undecided = [...kinds]
+
+  // Any change of timing gives a seed another course, in which a kind of decision may not come up.
+  for (let round = 0; round < 4 && undecided.length > 0; round++) {
+    const search = new TrafficSearch({
+      firstSeed: firstSeed + round * count,
+      seeds: count,
+      cpuSeconds: Infinity,
+      failuresWanted: 1,
+    })
+    await search.run()
+    const [failed] = search.failed
+    if (failed !== undefined) recordFailedSeed('traffic', failed.seed)
+    assert.deepEqual(
+      failed?.violations ?? [],
+      [],
+      `replay with: npm run sim -- --traffic --only --seed ${failed?.seed}`,
+    )
+    assert.ok(search.elections > count * 3, `${search.elections} elections`)
+    undecided = undecided.filter((kind) => !search.decisions.has(kind))
   }
-  assert.ok(search.elections > count * 3, `${search.elections} elections`)
+  assert.deepEqual(undecided, [], 'these decisions were never made')
 })
 
 for (const seed of failedSeeds('traffic')) {
