@@ -21,7 +21,8 @@ export function writeInTurn<T>(
   write: () => Promise<T>,
 ): Promise<T> {
   const joined = new Set(stored?.TaskTemplate.Networks?.map(({ Target }) => Target))
-  if (spec === null || attachmentsOf(spec).every(({ Target }) => joined.has(Target))) return write()
+  const isJoining = spec !== null && attachmentsOf(spec).some(({ Target }) => !joined.has(Target))
+  if (!isJoining) return write()
 
   const { clock, node } = context.deps
   const result = Promise.withResolvers<T>()

@@ -156,7 +156,8 @@ function canRollBack(catalog: CatalogReader, { body, labels }: ServiceView): boo
   if (body.Inactive !== undefined) return false
   const { kind } = findRollbackTarget(catalog, labels[namespaceLabel] ?? '', {})
   // After a rollback of the stack, a person has to name the release.
-  return kind === 'found' || (kind !== 'is-rollback' && body.PreviousSpec !== undefined)
+  if (kind === 'is-rollback') return false
+  return kind === 'found' || body.PreviousSpec !== undefined
 }
 
 function summarizeTraffic(

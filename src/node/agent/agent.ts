@@ -70,7 +70,7 @@ export class Agent {
   readonly #controllers = new Map<string, TaskController>()
   readonly #gate: DataGate
   #isCheckingData = false
-  /** The ended tasks that no longer use their mounts, which the waiting tasks have been told. */
+  /** The ended tasks for which `#releaseMounts` has nothing left to do. */
   readonly #released = new WeakSet<TaskController>()
   /** Listed containers without a controller, by task id. Null until the first listing. */
   #unclaimed: Map<string, ContainerSummary> | null = null
@@ -428,11 +428,16 @@ export class Agent {
       this.#controllers.delete(id)
       this.#oomMonitor?.forget(id)
     }
-    if (controller.hasEnded && controller.mounts.length > 0 && !this.#released.has(controller)) {
-      if (!controller.mayRun && !this.#isCheckingData) this.#released.add(controller)
-      this.#checkData(({ isWaiting }) => isWaiting)
-    }
+    if (controller.hasEnded && controller.mounts.length > 0) this.#releaseMounts(controller)
     this.#checkWaiter()
+  }
+
+  /** Checks the waiting tasks at each step of an ended task, until they have seen that its container has stopped. */
+  #releaseMounts(controller: TaskController): void {
+    // A check does not nest, so a later step has to repeat this one.
+    if (this.#released.has(controller) || this.#isCheckingData) return
+    if (!controller.mayRun) this.#released.add(controller)
+    this.#checkData(({ isWaiting }) => isWaiting)
   }
 
   #checkWaiter(): void {

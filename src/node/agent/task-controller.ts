@@ -155,9 +155,9 @@ export class TaskController {
   #isWithdrawn = false
   #isClosed = false
   #isRefreshing = false
+  #shouldRefreshAgain = false
   /** Whether a start or a stop is under way, after which the container is inspected in any case. */
   #isChanging = false
-  #shouldRefreshAgain = false
   #creation = new AbortController()
   #progressAtMs = Number.NEGATIVE_INFINITY
   readonly #timers = new Set<() => void>()

@@ -80,9 +80,8 @@ export async function checkRollback(
   })
 
   const views = point.Volumes.flatMap(({ ID }) => volumeById(catalog(), ID) ?? [])
-  refuseWriter(
-    writerAmong(foreignUsersOf(await usersOfReturns(returns, context), views, catalog())),
-  )
+  const foreignUsers = foreignUsersOf(await usersOfReturns(returns, context), views, catalog())
+  refuseWriter(writerAmong(foreignUsers))
 
   const others = retainedIdsOf(catalog()).difference(new Set([point.Id]))
   const unshared = returns.filter(({ saved }) => others.isDisjointFrom(new Set(pointsOf(saved))))

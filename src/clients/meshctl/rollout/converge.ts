@@ -38,7 +38,8 @@ export async function converge(
 
   if (!hasEnded) throw view.interruptError()
   for (const warning of wait.volumeWarnings) session.io.err(`warning: ${warning}\n`)
-  if (change !== 'scale' && change !== 'none') await printDisruptions(session, [wait], options)
+  const replacesTasks = change !== 'scale' && change !== 'none'
+  if (replacesTasks) await printDisruptions(session, [wait], options)
   await throwIfFailed(session.io, [wait], routes)
   await view.printOutcome()
 }

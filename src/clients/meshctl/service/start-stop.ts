@@ -46,10 +46,13 @@ export async function setServicesState(
         started.filter(({ Spec }) => dependsOn(service.Spec, Spec)),
       )
     }
-    return [service, (await setStopped(session, service.ID, isStop)) ? 'scale' : 'none']
+
+    const isChange = await setStopped(session, service.ID, isStop)
+    return [service, isChange ? 'scale' : 'none']
   }
 
   await forEachItem(batchesOf(isStop ? groups : groups.toReversed()), session, async (batch) => {
+    // The writes run together, and their names and errors are printed in order.
     const writes = batch.map(setState)
     await Promise.allSettled(writes)
     await forEachItem(writes, session, async (write) => {

@@ -46,7 +46,7 @@ export async function findInStopOrder(
 const maxParallelWrites = 4
 
 /**
- * Splits groups of services into those that are written at once. The nodes then change their tables and rules
+ * Splits each group of services into batches, whose writes are sent together. The nodes then change their tables and rules
  * once for several of them.
  */
 export const batchesOf = <Item>(groups: readonly (readonly Item[])[]): Item[][] =>
